@@ -28,8 +28,8 @@ Conversion = Callable[[VideoFrame], VideoFrame]
 class DeliveredFrames:
     """The frames of a clip that a delivery uses, counted from 0, each passed through `convert`.
 
-    Repeats are only known once all frames were seen. The frames wait in memory for that; only a clip that is too
-    large for this is decoded a second time.
+    Repeats that the job has not noted are only known once all frames were seen. The frames wait in memory for that;
+    only a clip that is too large for this is decoded a second time.
 
     Attributes:
         timing: the clip's `VideoInfo` with the times of these frames.
@@ -51,7 +51,10 @@ class DeliveredFrames:
         self.has_repeats = False
         if delivery.distinct:
             count, rate = delivery.distinct.frames, Fraction(delivery.distinct.rate_fps).limit_denominator(1001)
-            self._numbers = self._numbers[frames_to_keep(self._changes(), count)]
+            kept = np.flatnonzero([delivery.distinct_mask >> number & 1 for number in range(first, end)])
+            if not len(kept) == count == delivery.distinct_mask.bit_count():  # not noted, or scored again since
+                kept = frames_to_keep(self._changes(), count)
+            self._numbers = self._numbers[kept]
             self.timing = at_rate(info, rate, count)
         elif delivery.format.even_motion:
             self._numbers = self._numbers[~find_repeats(self._changes(), float(info.nominal_rate))]

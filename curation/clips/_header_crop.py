@@ -13,6 +13,7 @@ import av
 
 from curation.clips.delivery import Box
 from curation.clips.mux import _filtered
+from curation.scratch import writing_scratch
 from curation.video.color import Color
 from curation.video.probe import VideoInfo, probe
 
@@ -31,7 +32,8 @@ def cropped_in_header(clip: bytes, info: VideoInfo, box: Box) -> bytes | None:
     right, bottom = (side - kept for side, kept in zip(coded, size, strict=True))
     crop = f"h264_metadata=crop_right={right}:crop_bottom={bottom}"
     try:
-        scratch.write_bytes(data := _filtered(clip, info.time_base, crop, size))
+        with writing_scratch(scratch):
+            scratch.write_bytes(data := _filtered(clip, info.time_base, crop, size))
     except av.FFmpegError:  # the filter is stricter than a decoder
         return None
     # A clip may have several headers, and any of them may code more than the usual margin.

@@ -25,12 +25,15 @@ from curation.clips.encode import OUR_SPS_ID, Encoded, PieceEncoder, output_code
 from curation.clips.keys import COPIED_CODECS
 from curation.clips.layout import Layout
 from curation.clips.mux import Sample, VideoTrack, encoded_track, write_mp4
+from curation.clips.quantizer import Quantizers, bits_per_pixel, coarsest_qp
 from curation.clips.sound import Sound
 from curation.video import bitstream
 from curation.video.packed import relabelled
 from curation.video.probe import VideoInfo
 
 logger = logging.getLogger(__name__)
+
+_FINEST_QP, _PSNR_DB = 18, 45.0  # a higher PSNR than that of an export, which may encode these frames again
 
 
 class ClipError(Exception):
@@ -110,7 +113,9 @@ class Job:
     def _encode(self, number: int, frame: VideoFrame) -> None:
         start, end = next((a, b) for a, b in self.layout.encoded if a <= number < b)
         if self._encoder is None:
-            self._encoder = PieceEncoder(self.info, self.codec, splice=self.layout.copied > 0)
+            coarsest = coarsest_qp(bits_per_pixel(self.info), *self.info.display_size)
+            quantizers = Quantizers(_FINEST_QP, coarsest, _PSNR_DB) if coarsest else None
+            self._encoder = PieceEncoder(self.info, self.codec, splice=self.layout.copied > 0, quantizers=quantizers)
             self._display_matrix = self._display_matrix or _display_matrix(frame)
         if self.given is None or self.given[number]:
             frame.pts = int(self.info.pts[number])

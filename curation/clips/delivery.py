@@ -10,7 +10,7 @@ Whatever is re-encoded is upright, has square pixels and is tone-mapped.
 import math
 import zlib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Literal, NamedTuple
 
 import numpy as np
@@ -19,6 +19,7 @@ from curation.clips import clean_range
 from curation.clips.clip import Stretch
 from curation.clips.correction import CORRECTION, MANUAL_CROP, correction_of
 from curation.clips.mask import OVERLAY_BOXES, Mask, MaskBox, mask_between, stored_mask
+from curation.clips.quantizer import coarsest_qp
 
 MAX_LOSS = 0.4
 """Fraction of the image inside the bars that a crop may remove, unless a rule on `crop_loss` says otherwise."""
@@ -30,6 +31,8 @@ BOX_COLUMNS = (
     *(f"{prefix}_{side}" for prefix in ("crop", "clean") for side in _SIDES),
 )
 """The columns that `boxes` reads, besides `MANUAL_CROP`."""
+SOURCE_BITS, DISTINCT_FRAMES = ENCODING_COLUMNS = ("source_bits_per_pixel", "distinct_frame_mask")
+"""What a job notes for encoding a clip again. The clips of releases before 0.10 have neither."""
 COLUMNS = (
     *BOX_COLUMNS,
     *MANUAL_CROP,
@@ -42,6 +45,7 @@ COLUMNS = (
     "tone_mapping",
     CORRECTION,
     OVERLAY_BOXES,
+    *ENCODING_COLUMNS,
 )
 """The columns that `plan_delivery` reads."""
 _REPEATS = 0.97  # of the stored rate: 24 fps in 25 is below it, 29.97 in 30 is not
@@ -121,8 +125,8 @@ class OutputFormat:
     header_crop: bool = False
     """Crop the right and the bottom in the H.264 header where that is all to do. The pixels stay in the file."""
     audio: Audio = "keep"
-    quality: str = "high"
-    """Of the clips that are encoded: `high` or `compact`. It is no reason to encode one."""
+    quality: str = "source"
+    """Of the clips that are encoded: `source`, `high` or `compact`. It is no reason to encode one."""
 
 
 AS_STORED = OutputFormat()
@@ -146,6 +150,16 @@ class Delivery:
     """The part of the clip's row that `span` is, if `crop: auto` has trimmed it."""
     overlays: Mask = ()
     """What `overlays: mask` masks, in the whole stored frame and timed from the start of `span`. See `mask`."""
+    source_bits_per_pixel: float | None = None
+    distinct_mask: int = 0
+    """Bit n is set if the job found that stored frame n is no repeat; 0 if the repeats must be searched for."""
+
+    @property
+    def coarsest_qp(self) -> int | None:
+        """The limit that the source's quality sets; None for a fixed quality. Scaling makes a source's errors finer."""
+        if self.format.quality != "source" or self.format.size or self.format.fps:
+            return None
+        return coarsest_qp(self.source_bits_per_pixel, self.stored.width, self.stored.height)
 
     @property
     def is_cropped(self) -> bool:
@@ -272,6 +286,13 @@ def plan_delivery(
         crop_limit: the largest `crop_loss` of a decision with `crop: auto`; None if only manual corrections apply.
         masks: the decision also says `overlays: mask`.
     """
+    delivery = _with_repairs(row, crop_limit, format, masks=masks)
+    has_jobs_repeats = delivery.distinct and not correction_of(row)
+    mask = int(row.get(DISTINCT_FRAMES) or "0", 16) if has_jobs_repeats else 0
+    return replace(delivery, source_bits_per_pixel=row.get(SOURCE_BITS), distinct_mask=mask)
+
+
+def _with_repairs(row: Mapping[str, Any], crop_limit: float | None, format: OutputFormat, *, masks: bool) -> Delivery:
     stored = Stored._make(row.get(name) for name in Stored._fields)
     used, span, correction = stored.frames, None, correction_of(row)
     if correction and (footage := correction.footage):  # the row's frames and duration are those of the span

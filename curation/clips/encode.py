@@ -17,6 +17,7 @@ from fractions import Fraction
 from typing import Any
 
 import av
+import cv2
 import numpy as np
 from av.codec.context import Flags
 from av.filter import Graph
@@ -25,8 +26,10 @@ from av.video.format import VideoFormat
 from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import ColorRange
 
+from curation.clips.quantizer import Quantizers
 from curation.video.color import BT709, Color, interpreted, is_yuv, to_yuv
 from curation.video.fields import Deinterlacer
+from curation.video.planes import stored_planes
 from curation.video.probe import VideoInfo
 
 # H.264 parameter sets of re-encoded frames carry this id, so that both sets of a smart clip can be active in turn
@@ -38,6 +41,12 @@ OUR_SPS_ID = 31
 # and the bytes differ from run to run (found with MALLOC_PERTURB_).
 X264_OPTIONS = {"preset": "ultrafast", "qp": "18", "bf": "3"}
 X264_PARAMS = "mbtree=0:b-adapt=0:8x8dct=1"
+# At a chosen QP, which is coarser. Deblocking keeps dark gradients smooth. With `stitchable` the parameter sets do not
+# depend on the QP, so both edges of a clip can share them. CABAC would save an eighth of the bytes, but slow loaders.
+_X264_AT_CHOSEN_QP = ":deblock=0,0:partitions=i8x8:stitchable=1"
+_CRF, _QP_OF_CRF = 15, 19  # of x265 and libvpx, and the QP at which x264 has no higher PSNR
+_VP9_CRF_A_QP = 2
+_AVX512_SKYLAKE, _AVX512_ICE_LAKE = 256, 262  # OpenCV's CpuFeatures, which its Python module does not name
 
 # By bit depth and chroma sampling (VP9 bitstream specification, section 7.2).
 _VP9_PROFILES = {"yuv420p": 0, "yuv422p": 1, "yuv444p": 1, "yuv420p10le": 2, "yuv422p10le": 3, "yuv444p10le": 3}
@@ -78,11 +87,19 @@ class PieceEncoder:
         codec: "h264", "hevc" or "vp9".
         splice: the piece stands beside copied packets, so it keeps to the profile and reordering of the film.
         x264_options: replace those of `X264_OPTIONS`.
+        quantizers: one of these is chosen for the first frame, and replaces the fixed quality.
     """
 
     def __init__(
-        self, info: VideoInfo, codec: str, *, splice: bool, x264_options: Mapping[str, str] | None = None
+        self,
+        info: VideoInfo,
+        codec: str,
+        *,
+        splice: bool,
+        x264_options: Mapping[str, str] | None = None,
+        quantizers: Quantizers | None = None,
     ) -> None:
+        self._quantizers = quantizers
         self._x264_options = X264_OPTIONS | dict(x264_options or {})
         self.info = info
         self.codec = codec
@@ -162,13 +179,27 @@ class PieceEncoder:
         columns, rows = self._sides
         return frame.width // columns * columns, frame.height // rows * rows
 
+    def _chosen_qp(self, frame: VideoFrame) -> int | None:
+        """Return None for the fixed quality, which more than 8 bits always get: their gradients are their point."""
+        stored = stored_planes(frame)
+        if self._quantizers is None or stored is None:
+            return None
+        (luma, *_), extra_bits = stored
+        return None if extra_bits else self._quantizers.choose(luma)
+
     def _settings(self, frame: VideoFrame) -> dict[str, str]:
         display, light = _hdr10(frame)
+        qp = self._chosen_qp(frame)
+        coarser = 0 if qp is None else max(0, qp - _QP_OF_CRF)
         if self.codec == "h264":
             params = f"{X264_PARAMS}:open-gop=0:scenecut=0:threads=1:lookahead-threads=1"
             params += f":mastering-display={display}" * bool(display) + f":cll={light}" * bool(light)
             if self.splice:
                 params += f":sps-id={OUR_SPS_ID}"
+            if qp is not None:
+                params += f":qp={qp}{_X264_AT_CHOSEN_QP}"
+            if _has_slow_avx512():
+                params += ":asm=AVX2"
             options = {**self._x264_options, "x264-params": params}
             if self.splice and self.info.profile in _X264_PROFILES:
                 options["profile"] = _X264_PROFILES[self.info.profile]
@@ -180,13 +211,13 @@ class PieceEncoder:
             params += f":master-display={display}" * bool(display) + f":max-cll={light}" * bool(light)
             if self.splice and _never_reorders(self.info):
                 params += ":bframes=0"
-            return {"preset": "ultrafast", "crf": "15", "x265-params": params}
+            return {"preset": "ultrafast", "crf": str(_CRF + coarser), "x265-params": params}
         if self.codec == "vp9":
             # No hidden frames: each packet shows one frame, so pieces can be joined at any packet.
             return {
                 "deadline": "realtime",
                 "cpu-used": "8",
-                "crf": "15",
+                "crf": str(_CRF + _VP9_CRF_A_QP * coarser),
                 "b": "0",
                 "auto-alt-ref": "0",
                 "lag-in-frames": "0",
@@ -257,6 +288,11 @@ def _hdr10(frame: VideoFrame) -> tuple[str, str]:
     if level is not None:
         light = ",".join(str(each) for each in np.frombuffer(bytes(level), np.uint32, 2).tolist())
     return display, light
+
+
+def _has_slow_avx512() -> bool:
+    """Xeons before Ice Lake lower their clock for it. On a Skylake, x264 wrote the same bytes 13 % faster without."""
+    return cv2.checkHardwareSupport(_AVX512_SKYLAKE) and not cv2.checkHardwareSupport(_AVX512_ICE_LAKE)
 
 
 def _never_reorders(info: VideoInfo) -> bool:

@@ -1,15 +1,14 @@
 """Carries out a `Delivery`: the stored clip is decoded once, and what is delivered is encoded at most once.
 
-The files are H.264. Only compact ones have B-frames, with which a reader must reorder frames to count them right.
+The files are H.264. Those at a model's rate have no B-frames unless they are compact, because a reader must reorder
+frames to count them right.
 """
 
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from fractions import Fraction
 from itertools import islice
-from pathlib import Path
 
 import av
 import numpy as np
@@ -24,11 +23,13 @@ from curation.clips.clip import Stretch
 from curation.clips.delivery import Delivery
 from curation.clips.encode import Encoded, PieceEncoder
 from curation.clips.mux import encoded_track, write_mp4
+from curation.clips.quantizer import Quantizers
 from curation.clips.sound import Sound, SoundReader
 from curation.errors import CannotDecode
+from curation.video.clip_frames import probed
 from curation.video.color import to_rgb
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo, open_video, probe
+from curation.video.probe import VideoInfo, open_video
 
 # g: loaders seek into clips. With subq=1, ultrafast gives about the bytes and the PSNR of veryfast in less time.
 _X264 = {"qp": "17", "bf": "0", "g": "60", "subq": "1"}
@@ -36,6 +37,9 @@ _X264 = {"qp": "17", "bf": "0", "g": "60", "subq": "1"}
 _AT_MODEL_RATE = {"crf": "12", "partitions": "i4x4,i8x8"}
 # Measured by tests/benchmarks/stored_bytes.py.
 _COMPACT = {"preset": "veryfast", "qp": "22", "bf": "3", "g": "60"}
+# B-frames save as many bytes as subq=1 in less time, and a loader skips those that it does not need.
+_LIKE_SOURCE = {"g": "60"}
+_FINEST_QP, _PSNR_DB = 16, 43.5  # with B-frames, QP 16 is as good as `_X264`
 _SILENCE_HZ = 48000
 
 
@@ -86,13 +90,11 @@ def render_frames(
 
 @contextmanager
 def _opened(data: bytes) -> Iterator[VideoInfo]:
-    with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
-        path = Path(folder) / "clip.mp4"
-        path.write_bytes(data)
-        try:
-            yield probe(path, stored=True)
-        except av.FFmpegError as error:
-            raise CannotDecode("undecodable", f"the clip cannot be converted: {error}") from None
+    try:
+        with probed(data) as info:
+            yield info
+    except av.FFmpegError as error:
+        raise CannotDecode("undecodable", f"the clip cannot be converted: {error}") from None
 
 
 def _encoded_pieces(info: VideoInfo, delivery: Delivery) -> Iterator[bytes]:
@@ -108,13 +110,17 @@ def _encoded_pieces(info: VideoInfo, delivery: Delivery) -> Iterator[bytes]:
     options = _X264 | (_AT_MODEL_RATE if fps else {})
     if delivery.format.quality == "compact":
         options = _COMPACT
+    quantizers = None
+    if delivery.coarsest_qp and info.bit_depth == 8:
+        options, quantizers = _LIKE_SOURCE, Quantizers(_FINEST_QP, delivery.coarsest_qp, _PSNR_DB)
     # The frames are upright already, and carry their own color tags.
     timing = replace(timing, sample_aspect_ratio=Fraction(1), interlaced=False, color=None)
     with open_video(info.path)[0] as container:
         audio = _Audio(container, info, delivery)
         for piece in pieces:
             times = edges[piece.start : piece.start + piece.frames + 1].tolist()
-            encoder, packets = PieceEncoder(timing, "h264", splice=False, x264_options=options), list[Encoded]()
+            encoder = PieceEncoder(timing, "h264", splice=False, x264_options=options, quantizers=quantizers)
+            packets: list[Encoded] = []
             for frame, pts in zip(islice(frames, piece.frames), times, strict=False):
                 frame.pts = pts
                 packets += encoder.encode(frame)

@@ -11,6 +11,7 @@ from typing import Any, get_args
 import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP
+from curation.clips.delivery import DISTINCT_FRAMES, SOURCE_BITS
 from curation.scorers.built_in import SCORERS
 from curation.scorers.captions.kinds import CAPTIONS as CAPTIONS
 from curation.scorers.captions.kinds import clip_caption as clip_caption
@@ -115,6 +116,8 @@ CLIPS: pa.Schema = _table(
         _field("mode", pa.string(), "smart, keyframe or exact"),
         _field("shot", pa.int32(), "shot of the source, counted from 0"),
         _field("copied_s", pa.float64(), "footage copied without re-encoding", "s"),
+        _field(SOURCE_BITS, pa.float64(), "mean of the source's video; doubled for H.265, VP9 and AV1", "bit"),
+        _field(DISTINCT_FRAMES, pa.string(), "where frames repeat, a hex number: bit n is set if frame n is delivered"),
         _field("media_file", pa.string(), "tar under media/ that holds the clip"),
         _field("media_offset", pa.int64(), "first byte of the mp4 in the tar", "B"),
         _field("media_size", pa.int64(), "bytes of the mp4", "B"),

@@ -10,7 +10,8 @@ import numpy as np
 
 from curation.clips import ClipFailure, ClipSpan, EncodedClip, Mode, cut_clips
 from curation.clips.clean_range import clean_range
-from curation.clips.delivery import plan_delivery
+from curation.clips.clip import Stretch
+from curation.clips.delivery import DISTINCT_FRAMES, MAX_LOSS, plan_delivery
 from curation.clips.remaining import StoredClip
 from curation.clips.spans import Spans, disjoint
 from curation.clips.validate import failure_of
@@ -38,11 +39,13 @@ from curation.source._settings import (
     SourceSettings,
 )
 from curation.source._shots import _Shots
+from curation.source.position import note_position
 from curation.video.clip_frames import sample_part
 from curation.video.fields import cadence
 from curation.video.frames import FilmFrames, jpeg
 from curation.video.luma import KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
 from curation.video.probe import VideoInfo
+from curation.video.repeats import frame_changes, frames_to_keep
 
 _SMALL_CACHE_BYTES = 224 << 20  # the 2 fps frames of a quarter of an hour, also of wide video
 _PREVIEW_OFF_S = 0.5  # how far from the middle of its clip a thumbnail may be
@@ -109,6 +112,8 @@ class _ClipMaker:
                 finished = self._score(
                     source.uri, here, frames, source_id, shots.spans, batch, candidates, overview, layout
                 )
+            if len(source.ranges) == 1:
+                note_position("clips", info, batch[-1].span.end_frame)
             for cut, clip in zip(batch, finished, strict=True):
                 unfit = failure_of(cut, frames, chosen.min_s, chosen.max_s)
                 if failure := damage_in(here, frames, cut.span) or unfit:
@@ -176,6 +181,7 @@ class _ClipMaker:
                 scored.source["candidates"] = _in_clip(candidates, clip.span, luma)
             self._scorers.score(scored, info, frames, grid, clip.span.start_pts, broken)
             _move_thumbnail_into_range(scored)
+            _note_distinct_frames(scored, luma)
             finished.append(scored)
         return finished
 
@@ -302,6 +308,20 @@ def _key_pts(info: VideoInfo, clip: EncodedClip) -> list[int]:
 
 def _flat(lists: Sequence[Sequence[int]]) -> list[int]:
     return sorted({each for part in lists for each in part})
+
+
+def _note_distinct_frames(clip: FinishedClip, luma: ClipLuma) -> None:
+    """Note which frames are no repeats while all are at hand, so that an export need not decode them to find out."""
+    delivery = plan_delivery(clip.row, MAX_LOSS)
+    if delivery.distinct is None:
+        return
+    (_, run), stored = luma.frames(), delivery.stored
+    if len(run) != stored.frames:
+        return
+    span = delivery.span or Stretch(0, stored.frames)
+    shown = (delivery.box.cut(frame, (stored.width, stored.height)) for frame in run[span.start :][: span.frames])
+    kept = span.start + frames_to_keep(frame_changes(shown), delivery.distinct.frames)
+    clip.row[DISTINCT_FRAMES] = f"{sum(1 << number for number in kept.tolist()):x}"
 
 
 def _move_thumbnail_into_range(clip: FinishedClip) -> None:

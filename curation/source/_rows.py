@@ -9,7 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from curation.clips import ClipFailure, EncodedClip, Mode
+from curation.clips.delivery import SOURCE_BITS
 from curation.clips.plan import Plan
+from curation.clips.quantizer import bits_per_pixel
 from curation.errors import CannotDecode
 from curation.fetch.identity import clip_id, source_id
 from curation.video.color import Color
@@ -158,6 +160,7 @@ def _clip_row(uri: str, info: VideoInfo, source: str, mode: Mode, clip: EncodedC
         "mode": mode,
         "shot": span.shot,
         "copied_s": clip.copied_s,
+        SOURCE_BITS: bits_per_pixel(info),
         "scan": clip.scan,
         "scan_model": JUDGE,
     }

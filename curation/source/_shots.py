@@ -16,6 +16,7 @@ from curation.dataset.steps import Arrays, Steps
 from curation.errors import CannotDecode
 from curation.scorers.overlays.overlays import SourceLayout, source_layout
 from curation.source._rows import _Clock
+from curation.source.position import note_position
 from curation.video.combing import CombWatch
 from curation.video.fields import cadence, fields, remember_cadence
 from curation.video.frames import FilmFrames
@@ -170,6 +171,8 @@ class _Shots:
         keeps_small = self._is_split and self._keeps(part)  # of a whole video, the detector's pass does that
 
         def keep(number: int, frame: VideoFrame) -> None:
+            if not self._is_split:
+                note_position("cuts", info, number)
             if keeps_luma and number in part:
                 overview.see(number, frame)
             if keeps_small and number in part:

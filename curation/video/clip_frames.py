@@ -14,6 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotDecode
+from curation.scratch import writing_scratch
 from curation.video.frames import FilmFrames
 from curation.video.luma import ClipLuma, collecting
 from curation.video.probe import VideoInfo, probe
@@ -24,7 +25,8 @@ def probed(data: bytes | memoryview) -> Iterator[VideoInfo]:
     """The clip as a file that can be decoded inside the block. Raises CannotDecode."""
     with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
         path = Path(folder) / "clip.mp4"
-        path.write_bytes(data)
+        with writing_scratch(path):
+            path.write_bytes(data)
         yield probe(path, stored=True)
 
 

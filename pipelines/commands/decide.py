@@ -256,7 +256,7 @@ def _is_outdated(dataset: Dataset, name: str) -> bool:
 @click.option(
     "--quality",
     type=click.Choice(QUALITIES),
-    help="Of the clips that are encoded; compact is smaller.  [default: as in the existing shards, else high]",
+    help="Of the clips that are encoded; source follows the source's.  [default: as in the shards, else source]",
 )
 @click.option("--versions", is_flag=True, help="Only list the versions of the shards, their sizes and who holds them.")
 @click.option("--keep", metavar="NAME", help="Only keep the existing shards as a version with this name.")

@@ -276,8 +276,9 @@ class Shards(_Section):
     layout: Literal["auto", "sorted", "append"] = "auto"
     """`append` puts new clips into new shards; `sorted` reshuffles all; `auto` keeps the existing layout, and appends
     once a version is held."""
-    quality: Literal["auto", "high", "compact"] = "auto"
-    """Quality of re-encoded clips. `compact` is smaller and slower than `high`. `auto`: as in the existing shards."""
+    quality: Literal["auto", "source", "high", "compact"] = "auto"
+    """Quality of re-encoded clips. `source` follows the source's own; `high` and `compact` are fixed. `auto`: as in the
+    existing shards, else `source`."""
 
 
 class Workers(_Section):

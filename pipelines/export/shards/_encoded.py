@@ -33,7 +33,10 @@ def encoding_key(sample: Sample) -> str | None:
         return None
     parts = [(part["clip_id"], part["media_size"]) for part in stored_parts(sample.row)]
     frames = (delivery.stored, delivery.box, delivery.distinct, delivery.span)
-    format = (delivery.is_converted, video.size, video.fps, video.even_motion, video.header_crop, video.quality)
+    quality = video.quality
+    if quality == "source":
+        quality = f"up to QP {delivery.coarsest_qp}" if delivery.coarsest_qp else "high"
+    format = (delivery.is_converted, video.size, video.fps, video.even_motion, video.header_crop, quality)
     return hashlib.sha256(repr((_REVISION, parts, frames, format)).encode()).hexdigest()[:32]
 
 

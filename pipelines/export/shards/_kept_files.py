@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import errno
-import os
 import tempfile
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -23,6 +21,7 @@ from curation.decisions.score_table import connect, view_clips
 from curation.decisions.split import COLUMN
 from curation.decisions.stale import count_stale
 from curation.scorers.captions.scorer import ORIGINALS
+from curation.scratch import writing_scratch
 from pipelines.catalog.decisions.files import DecisionPart
 from pipelines.catalog.queries.snapshot import join_edits
 from pipelines.catalog.rows.parts import ClipPart, over_parts
@@ -32,7 +31,6 @@ from pipelines.export.shards._survey import Survey
 from workers.tasks import threads
 
 _ROWS_IN_MEMORY = 100_000
-_FULL_DISK = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _UNREAD = ("embedding", "fingerprint", "copy_signature")
 _LOCATION = ("place", "media_file", "media_offset", "thumbnail_offset", "thumbnail_size")
 _NOT_IN_SAMPLES = (*_UNREAD, *RELATIVE, *ORIGINALS, *_LOCATION)
@@ -73,15 +71,9 @@ def _memory_mapped(tables: Iterator[pa.Table]) -> pa.Table:
     """Concatenate tables in a temporary file, since the million rows that a part can have take gigabytes."""
     first = next(tables)
     with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
-        try:
-            with pa.ipc.new_file(file.name, first.schema) as writer:
-                for table in chain([first], tables):
-                    writer.write_table(table)
-        except OSError as error:
-            if error.errno not in _FULL_DISK:
-                raise
-            reason = f"{os.strerror(error.errno)}; free space there, or name another folder in TMPDIR"
-            raise OSError(error.errno, reason, file.name) from error
+        with writing_scratch(file.name), pa.ipc.new_file(file.name, first.schema) as writer:
+            for table in chain([first], tables):
+                writer.write_table(table)
         return pa.ipc.open_file(pa.memory_map(file.name)).read_all()
 
 

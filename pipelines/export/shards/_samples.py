@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 import duckdb
 import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP
-from curation.clips.delivery import AS_STORED, Delivery, OutputFormat, plan_delivery
+from curation.clips.delivery import AS_STORED, ENCODING_COLUMNS, SOURCE_BITS, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import MASK, MaskBox, mask_data
 from curation.dataset import schema
 from curation.dataset.plain_text import without_controls
@@ -23,7 +23,11 @@ from pipelines.catalog.tables.media import BLOCK
 from pipelines.export.shards.video_format import as_json
 
 POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
-NOT_IN_JSON = (*POINTERS, "place", "embedding", "fingerprint", "copy_signature", CORRECTION, *MANUAL_CROP, *ORIGINALS)
+NOT_IN_JSON = (
+    *POINTERS,
+    *("place", "embedding", "fingerprint", "copy_signature"),
+    *(CORRECTION, *MANUAL_CROP, *ORIGINALS, *ENCODING_COLUMNS),
+)
 RELATIVE = ("near_duplicate", "duplicate_of", "nearest_clip", "nearest_match")
 """Columns that change when other clips are added. In appended shards they are null, or no shard would stay."""
 ADDED = (
@@ -101,8 +105,11 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
                 row["crop_box"] = list(delivery.shown)
             if format.masks:
                 row[MASK] = mask_data(delivery.mask)
-            if format.video != AS_STORED:
-                row["shard_format"] = as_json(format.video)  # shards are rewritten when their JSON changes
+            video = format.video
+            if video.quality == "high" and row[SOURCE_BITS] is None:  # the default before 0.10, whose shards must stay
+                video = replace(video, quality=AS_STORED.quality)
+            if video != AS_STORED:
+                row["shard_format"] = as_json(video)  # shards are rewritten when their JSON changes
             meta = {
                 key: None if key in blank else _plain(value, "" if key in texts else None)
                 for key, value in row.items()

@@ -12,7 +12,7 @@ from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import DatasetError
 
 CODECS = ("stored", "h264")
-QUALITIES = ("high", "compact")
+QUALITIES = ("source", "high", "compact")
 FORMAT = "format.json"
 """Beside the shards, unless they have the default format: a later export or job must not undo it."""
 _MAX_SIDE_PX, _MAX_FPS = 8192, 240

@@ -126,7 +126,7 @@ def export(
     `codec` (`h264` or `stored`), `size` (width, height), `fps`, `even_motion`: one format for all clips. Without any of
     these, that of the existing export stays. If some readers cannot decode the clips, the result has `warnings`.
     `header_crop`: crop the right and the bottom of H.264 clips without re-encoding; None keeps the existing choice.
-    `quality`: `high` or `compact`, of the clips that are encoded; None keeps the existing choice.
+    `quality`: `source`, `high` or `compact`, of the clips that are encoded; None keeps the existing choice.
     `verify`: read shards that are there against their checksums, and write those again that are damaged. Held
     versions are repaired from intact copies; if a shard has none, the result counts the `damaged_holds`.
     `show` is told after every shard and re-encoded clip. What it raises ends the export; the same call resumes it.
@@ -174,7 +174,11 @@ def export(
         show(replace(done, clips=done.clips + clips))
 
     survey = Survey.sum(plan.survey for plan in plans.splits.values())
-    copies = limit_of(decision) is None and replace(video, quality="high") == AS_STORED and not survey.is_any_rendered
+    copies = (
+        limit_of(decision) is None
+        and replace(video, quality=AS_STORED.quality) == AS_STORED
+        and not survey.is_any_rendered
+    )
     # Appended samples leave these columns null, so a dataset's first duplicate must not change their format.
     texts = tuple(column for column in survey.texts if not (append and column in RELATIVE))
     with _removing_leftovers(storage, folders.values()):

@@ -1,0 +1,102 @@
+"""Frames of web video are encoded at a QP that follows the source. A camera's, and older datasets', are not."""
+
+import io
+from dataclasses import replace
+from pathlib import Path
+
+import av
+import cv2
+import numpy as np
+import pytest
+
+from curation.clips import ClipSpan, EncodedClip, _delivered_frames, assemble, cut_clips, encode
+from curation.clips.delivery import DISTINCT_FRAMES, SOURCE_BITS, OutputFormat, plan_delivery
+from curation.clips.quantizer import Quantizers, bits_per_pixel, coarsest_qp
+from curation.clips.render import render, render_frames
+from curation.video.probe import probe
+from tests.curation.clips.deliveries import delivery_of
+from tests.curation.footage.footage_videos import curated
+from tests.pipelines.export.cropping import footage
+
+SCALED = "trim=end_frame=24,scale=640:360,setsar=1"
+WEB = "-crf 30 -g 8 -sc_threshold 0 -x264-params b-adapt=0"
+BOX = (0, 2, 640, 358)
+
+
+def lumas(data: bytes) -> np.ndarray:
+    with av.open(io.BytesIO(data)) as video:
+        return np.stack([frame.to_ndarray()[: frame.height] for frame in video.decode(video=0)])
+
+
+def psnr_db(one: np.ndarray, other: np.ndarray) -> float:
+    return cv2.PSNR(np.vstack(one), np.vstack(other))
+
+
+def middle_clip(source: bytes, folder: Path) -> EncodedClip:
+    """Return frames 2 to 18, which begin and end inside a GOP."""
+    (folder / "source.mp4").write_bytes(source)
+    info = probe(folder / "source.mp4")
+    (clip,) = cut_clips(info, [ClipSpan(int(info.pts[2]), int(info.pts[19]), 2, 19, 0)])
+    assert isinstance(clip, EncodedClip)
+    assert 0 < clip.copied_s < 17 / 25
+    return clip
+
+
+@pytest.mark.parametrize(
+    "codec", ["", "-c:v libx265 -x265-params log-level=none", "-c:v libvpx-vp9 -cpu-used 8 -crf 45"]
+)
+def test_edges_of_web_video_take_fewer_bytes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, codec: str) -> None:
+    source = footage(SCALED, f"{WEB} {codec}")
+    clip = middle_clip(source, tmp_path)
+    assert psnr_db(lumas(clip.data)[:6], lumas(source)[2:8]) > 44
+    monkeypatch.setattr(assemble, "coarsest_qp", lambda *_: None)
+    assert len(clip.data) < 0.9 * len(middle_clip(source, tmp_path).data)
+
+
+def test_the_edges_of_one_clip_may_differ_in_their_qp(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    source, qps = footage(SCALED, WEB), [18, 23]
+    monkeypatch.setattr(Quantizers, "choose", lambda *_: qps.pop())
+    made = lumas(middle_clip(source, tmp_path).data)
+    assert not qps
+    assert min(map(cv2.PSNR, made, lumas(source)[2:])) > 43
+
+
+def test_grain_gets_a_finer_qp_also_between_bars() -> None:
+    smooth, quantizers = lumas(footage(SCALED, WEB))[0], Quantizers(16, 23, 43.5)
+    grainy = np.clip(smooth + np.random.default_rng(0).normal(0, 2, smooth.shape), 0, 255).astype(np.uint8)
+    assert quantizers.choose(smooth) == 23
+    assert quantizers.choose(np.pad(grainy, 240)) == quantizers.choose(grainy) < 19
+
+
+def test_only_repairs_of_web_video_differ_from_high_quality(tmp_path: Path) -> None:
+    (tmp_path / "web.mp4").write_bytes(source := footage(SCALED, WEB))
+    (clip, *_), _ = curated(tmp_path / "web.mp4")
+    assert plan_delivery(clip.row, None).coarsest_qp
+    for fixed in (OutputFormat(quality="high"), OutputFormat(fps=16), OutputFormat(size=(64, 36))):
+        assert plan_delivery(clip.row, None, fixed).coarsest_qp is None
+    (tmp_path / "camera.mp4").write_bytes(footage(SCALED, "-crf 6"))
+    assert coarsest_qp(bits_per_pixel(probe(tmp_path / "camera.mp4")), 640, 360) is None
+    high, of_older_dataset = render(source, delivery_of(source, BOX, quality="high")), delivery_of(source, BOX)
+    assert render(source, of_older_dataset) == high
+    made = render(source, replace(of_older_dataset, source_bits_per_pixel=clip.row[SOURCE_BITS]))
+    assert len(made) < 0.7 * len(high)
+    assert psnr_db(lumas(made), lumas(source)[:, 2:]) > 43.5
+
+
+def test_the_bytes_do_not_depend_on_avx512(monkeypatch: pytest.MonkeyPatch) -> None:
+    source = footage(SCALED, WEB)
+    deliveries = [delivery_of(source, BOX, **each) for each in ({}, {"quality": "compact"}, {"fps": 16})]
+    made = [render(source, each) for each in deliveries]
+    monkeypatch.setattr(encode, "_has_slow_avx512", lambda: False)
+    assert [render(source, each) for each in deliveries] == made
+
+
+def test_an_export_drops_the_repeats_that_the_job_has_noted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "repeats.mp4").write_bytes(footage("fps=30"))
+    (clip,), _ = curated(tmp_path / "repeats.mp4", motion=True)
+    data, searched = bytes(clip.data), plan_delivery(clip.row | {DISTINCT_FRAMES: None}, 0.4)
+    expected = render_frames(data, searched)
+    assert len(expected) == 50
+    assert np.array_equal(render_frames(data, replace(searched, distinct_mask=0b111)), expected)  # an outdated note
+    monkeypatch.delattr(_delivered_frames, "frame_changes")
+    assert np.array_equal(render_frames(data, plan_delivery(clip.row, 0.4)), expected)
