@@ -8,6 +8,8 @@ from functools import cache
 from curation import _cgroups
 
 USE_WSL = "Clipmill needs Linux or macOS; on Windows, run it in WSL 2: https://learn.microsoft.com/windows/wsl/install"
+_DRIVER_BYTES = 256 << 20
+_WORKER_BYTES = 896 << 20  # 390 MiB on seconds of 720p, and the small frames that it keeps of a long video
 
 
 def is_supported() -> bool:
@@ -34,6 +36,11 @@ def total_memory() -> int:
     """Bytes of memory of the machine, or of the container if that has fewer."""
     installed = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     return min([installed, *(group.limit for group in _cgroups.memory_limits())])
+
+
+def workers_in_memory() -> int:
+    """How many processes that decode video fit into the memory beside their driver; at least one."""
+    return max(1, (total_memory() - _DRIVER_BYTES) // _WORKER_BYTES)
 
 
 def free_memory() -> int:

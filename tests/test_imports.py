@@ -24,12 +24,12 @@ COMPATIBILITY = "_released"
 FOLDERS = {
     "curation": (
         "version moved mounts _cgroups machine own_packages ray_usage gpu url_secrets addresses errors data_files "
-        "stored_records weights fetch video cuts clips scoring scorers dataset decisions source stored_clip "
+        "stored_records scratch weights fetch video cuts clips scoring scorers dataset decisions source stored_clip "
         "cluster runs"
     ),
     # The other actors come after these.
-    "workers": "garbage threads watchdog wire _blocks child node_check ledger tasks rendering _isolated _source_files "
-    "scoring source writer process preload preload_text",
+    "workers": "garbage threads cpu_clock watchdog wire _blocks child node_check ledger tasks rendering _isolated "
+    "_source_files scoring source writer process preload preload_text",
     "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS} {COMPATIBILITY}",
     "model": "network conditioning diffusion data video_io tasks training evaluation world commands",
     "clipmill": "",

@@ -122,14 +122,25 @@ class Child:
         return code
 
 
+_parent: "Connection[Any, Any] | None" = None
+
+
+def answer_early(answer: Any) -> None:
+    """Send an answer from where the object cannot yield it, on its own thread. Outside a child, nothing happens."""
+    if _parent is not None:
+        _parent.send(answer)
+
+
 def main() -> None:
     """The child's end: work as long as the parent lives."""
+    global _parent
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the driver's to answer
     collect_rarely()
     from curation.dataset.arrow_alone import leave_pandas_out  # the parent does not wait for Arrow to start a child
 
     leave_pandas_out()
     parent: Connection[Any, Any] = Connection(int(sys.argv[1]))
+    _parent = parent
     told: queue.SimpleQueue[Any] = queue.SimpleQueue()
     try:
         for module in sys.argv[2:]:

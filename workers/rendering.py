@@ -2,6 +2,7 @@
 
 import atexit
 import threading
+import time
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 from uuid import uuid4
@@ -9,13 +10,16 @@ from uuid import uuid4
 from curation.clips.delivery import Delivery
 from curation.dataset.quantities import write_bytes
 from curation.errors import CannotDecode
+from curation.machine import workers_in_memory
 from workers import watchdog
 from workers.child import Child
+from workers.cpu_clock import count_elsewhere
 from workers.tasks import stop_if_abandoned
 
 _ATTEMPTS = 2  # an earlier clip may be to blame for a crash, or for the memory
 _POLL_S = 0.2
 _IDLE_S = 5.0  # a process waits so long for another clip: starting one costs more than rendering a small clip
+_places = threading.Semaphore(workers_in_memory())
 
 
 def rendered(stored: Sequence[bytes], delivery: Delivery, limits: watchdog.Limits) -> list[bytes]:
@@ -27,6 +31,12 @@ def rendered(stored: Sequence[bytes], delivery: Delivery, limits: watchdog.Limit
     """
     if delivery.is_stored and len(stored) == 1:
         return list(stored)
+    with _places:
+        stop_if_abandoned()
+        return _rendered_in_child(stored, delivery, limits)
+
+
+def _rendered_in_child(stored: Sequence[bytes], delivery: Delivery, limits: watchdog.Limits) -> list[bytes]:
     for attempt in range(_ATTEMPTS):
         process = (_take_idle(limits) if attempt == 0 else None) or _Process(limits)
         try:
@@ -61,6 +71,7 @@ class _Process:
 
     def __init__(self, limits: watchdog.Limits) -> None:
         self.limits, self._name = limits, uuid4().hex
+        self._counted_s = 0.0
         self._child = Child(_Renderer, (limits, self._name))
         try:
             problem = self._child.connection.recv()
@@ -76,14 +87,21 @@ class _Process:
         while not self._child.connection.poll(_POLL_S):
             stop_if_abandoned()
         answer: _Answer = self._child.connection.recv()
+        self._count(self._child.connection.recv())
         self._child.connection.recv()  # the end of its answers
         return answer
 
-    def end(self) -> None:
-        self._child.end()
+    def end(self) -> int:
+        code = self._child.end()
+        self._count(0.0)  # from now on, the system counts it
+        return code
+
+    def _count(self, cpu_s: float) -> None:
+        count_elsewhere(cpu_s - self._counted_s)
+        self._counted_s = cpu_s
 
     def why_ended(self) -> _Failure:
-        code = self._child.end()
+        code = self.end()
         verdict = watchdog.verdict(self._name)
         if verdict == "timeout":
             return _Failure(verdict, f"not rendered after {self.limits.step_s:g} s (resources.timeout in job.yaml)")
@@ -135,7 +153,8 @@ class _Renderer:
         self._joined, self._render_pieces = joined, render_pieces
         watchdog.start(limits, name)
 
-    def __call__(self, task: tuple[Sequence[bytes], Delivery]) -> Iterator[_Answer]:
+    def __call__(self, task: tuple[Sequence[bytes], Delivery]) -> Iterator[_Answer | float]:
+        """Yield the answer, and then the CPU time of this process so far."""
         stored, delivery = task
         try:
             with watchdog.step():
@@ -147,3 +166,4 @@ class _Renderer:
             yield error
         except Exception as error:  # the boundary of one clip, whatever it does to a library
             yield _Failure("internal_error", f"{type(error).__name__}: {error}")
+        yield time.process_time()

@@ -28,8 +28,10 @@ from curation.fetch.local_file import Fetched, fetched
 from curation.fetch.location import local_path
 from curation.fetch.pace import Pace
 from curation.source import SourceReport, SourceSettings, SourceStage, StepsFinished, StoredSegment, failed_row
+from curation.source.position import reporting_position
 from workers import watchdog
 from workers._source_files import SourceFiles
+from workers.child import answer_early
 from workers.node_check import container_of
 from workers.wire import message, pack
 
@@ -93,7 +95,8 @@ class SourceActor:
             stored = [StoredClip(*clip) for clip in json.loads(item.get("stored") or "[]")]
             with self._files.opened(uri, item.get("dataset"), asked, given.place, pace) as (source, steps):
                 known["checksum"] = steps.checksum
-                end = yield from self._parts(uri, source, given.with_defaults(source.columns), steps, stored)
+                with reporting_position(lambda note: answer_early(("position", uri, note))):
+                    end = yield from self._parts(uri, source, given.with_defaults(source.columns), steps, stored)
             if end is None:
                 return
             row, segments = end.row, end.segments

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple, TypeVar
 from curation.dataset.attempts import TASKS, Attempt, Revoked, Run, with_claims, writing_as
 from curation.dataset.storage import Storage
 from curation.machine import cpu_count
+from workers.cpu_clock import CpuClock, count_elsewhere
 from workers.node_check import NotShared, marked, unseen
 
 
@@ -150,6 +151,7 @@ class _Outcome(NamedTuple):
     host: str
     seconds: float
     error: Exception | None
+    cpu_s: float = 0.0
 
 
 @dataclass(eq=False)
@@ -299,6 +301,7 @@ class _RayTasks:
                 self._blame(
                     failure.node, f"{failure.host} gets no tasks for a while; one succeeded elsewhere: {failure.error}"
                 )
+            count_elsewhere(outcome.cpu_s)
             self._seconds.append(outcome.seconds)
             self._fastest_s[outcome.node] = min(outcome.seconds, self._fastest_s.get(outcome.node, math.inf))
             task.is_over = True
@@ -371,6 +374,7 @@ def _call(
     node, host = context.get_node_id(), socket.gethostname()
     store._internal_kv_put(context.get_task_id(), f"{node} {host}", namespace=_NODES_OF_TASKS)
     _threads.set(cpus)
+    clock = CpuClock()
     try:
         if problem := unseen(markers):
             raise NotShared(problem)
@@ -383,4 +387,4 @@ def _call(
         return _Outcome(node, host, time.monotonic() - began, NotShared(problem) if problem else error), None
     finally:
         store._internal_kv_del(context.get_task_id(), namespace=_NODES_OF_TASKS)
-    return _Outcome(node, host, time.monotonic() - began, None), result
+    return _Outcome(node, host, time.monotonic() - began, None, clock.lap()), result

@@ -36,6 +36,7 @@ from curation.dataset.segment_copies import keep_copy, read_copy
 from curation.dataset.store_cache import Entry, Listings
 from curation.fetch.location import file_system, local_uri
 from curation.fetch.store_errors import describe_failure
+from curation.scratch import writing_scratch
 
 TEMPORARY_PREFIX = ".tmp-"
 """Names that a killed writer may leave behind; no reader looks at them and `remove_leftovers` deletes them."""
@@ -306,8 +307,9 @@ class Storage:
                 yield file
             return
         with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
-            yield file
-            file.flush()
+            # Closing a file writes too, so this one is closed inside the block.
+            with writing_scratch(file.name), open(file.name, "w+b") as opened:
+                yield opened
             with self._changing(name):
                 self._upload(file.name, self.path(name))
 
@@ -396,7 +398,8 @@ class Storage:
                 sync_folder(folder)
             return
         with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
-            self.fs.get_file(old, file.name)
+            with writing_scratch(file.name):
+                self.fs.get_file(old, file.name)
             self._upload(file.name, new)
         self._delete(old, self.fs.rm_file)
 

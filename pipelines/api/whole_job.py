@@ -12,6 +12,7 @@ from pipelines.job.score import run_scoring, take_saved_rules
 from pipelines.job.second_pass import score_deferred, score_new_columns
 from pipelines.job.short_shots import add_short_shots, sum_up_short_shots
 from pipelines.job.steps import Show, Step
+from pipelines.job.timed_shards import write_timed_shards
 from pipelines.search import front as search
 from pipelines.search.concept import stored_spec
 from pipelines.spec import Spec
@@ -27,7 +28,7 @@ AFTER_LAST_VIDEO: Steps = (
     search.score_concepts,  # no more clips will be embedded, and no rule has been applied yet
     score_deferred,
     closing.decide,
-    closing.write_shards,
+    write_timed_shards,
     closing.write_report,
     search.update_index,
     sum_up_short_shots,

@@ -198,6 +198,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
     from pipelines.job.status.losses import dropped_lines, lost_footage_lines, no_clip_lines
     from pipelines.job.status.progress import retry_advice, source_totals, summary, total_failure
+    from pipelines.report.cpu_time import read_cpu_time
     from pipelines.report.disk_use import disk_use
 
     work = work or (partial(curate, add=True) if add else curate)
@@ -212,9 +213,10 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     candidates = decided["clips"]["candidates"], decided["seconds"]["candidates"]
     sources = source_totals(dataset)
     failed = failed_scores(dataset)
-    for table in summary(sources, kept, candidates, decided.get("trimmed_s", 0.0)) + [failed_table(failed)] * bool(
-        failed
-    ):
+    tables = summary(sources, kept, candidates, decided.get("trimmed_s", 0.0), read_cpu_time(dataset.storage))
+    if failed:
+        tables.append(failed_table(failed))
+    for table in tables:
         console.print(table)
         console.print()
     for lines in filter(

@@ -25,6 +25,7 @@ from pipelines.dashboard.view import View
 from pipelines.job.second_pass import preview_rules
 from pipelines.report import figures
 from pipelines.report.cards import Card, cards_of
+from pipelines.report.cpu_time import with_all_cpu_time
 from pipelines.report.disk_use import DiskUse, disk_use
 from pipelines.report.page import SHOWN_SOURCES
 from pipelines.report.usage import Usage, read_usage
@@ -73,6 +74,7 @@ def read_statistics(dataset: OpenDataset, view: View) -> Told:
     both = overlaps(outcome, [each for each in filters if each.alone.clips])
     disk = None if is_large(dataset.dataset) else disk_use(dataset.dataset.storage)
     sources = dataset.sources(bounds, SHOWN_SOURCES)
+    found = with_all_cpu_time(found, dataset.dataset.storage)
     return Told(found, sources, usage, is_preview, filters, both, disk, bounds, dataset.decisions())
 
 

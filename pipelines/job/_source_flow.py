@@ -41,7 +41,7 @@ class SourceFlow:
         """The source's row, if the event completes it."""
         if event.item not in self._running:
             return None
-        if event.kind == "progress":
+        if event.kind in ("progress", "position"):
             self._progress.count_part(event.item, self._running[event.item].size, **event.note)
             return None
         if event.kind == "receipt":

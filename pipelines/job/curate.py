@@ -32,11 +32,11 @@ from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace
 from pipelines.job.output import job_locked, job_transaction
 from pipelines.job.preflight import (
     Refused,
-    check_space,
     check_weights,
     open_output,
     traceless,
 )
+from pipelines.job.space import SpaceWatch, check_space, expected_growth
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job
 from pipelines.job.steps import Show as Show
@@ -46,6 +46,7 @@ from pipelines.spec.concepts import with_stored_concepts
 from pipelines.spec.former_models import with_former_models
 from pipelines.spec.presets import with_own_preset
 from pipelines.store.commit import Committer, duplicate_row
+from workers.cpu_clock import CpuClock
 
 __getattr__ = former(__name__, "pipelines._released.jobs")
 
@@ -60,6 +61,7 @@ class Curation(Job):
     named: Named
     place: Workplace
     resumed: bool
+    clock: CpuClock | None = None  # since the start of a run that had videos to curate
 
 
 Steps = Sequence[Callable[[Curation], None]]
@@ -101,6 +103,7 @@ def run_job(spec: Spec, closing_steps: Steps, address: str | None, show: Show, *
 
 
 def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, add: bool) -> Dataset:
+    clock = CpuClock()
     spec, remarks = with_earlier_inputs(spec) if add else (spec, [])
     if roles := roles_turned_off(spec):
         remarks.append(
@@ -116,7 +119,7 @@ def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, a
                 work = pending_work(spec, named, dataset, show)
         except NoRoom as error:
             raise Refused(str(error)) from None
-        check_space(dataset.storage, work.pending, work.size)
+        named.remarks += check_space(dataset.storage, work.pending, work.size, expected_growth(spec))
         earlier = work.sources - work.pending
         progress = Progress(sources=work.sources, sources_done=earlier, earlier=earlier, later=work.pending)
         progress.bytes, progress.clips, progress.failed = work.size, work.clips, work.failed
@@ -138,6 +141,7 @@ def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, a
                     progress.clips -= sum(clips.values())
                     _curate_sources(spec, dataset, again, place, progress, show)
             job = Curation(spec, dataset, progress, show, named=named, place=place, resumed=earlier > 0)
+            job.clock = clock if work.pending else None
             for step in closing_steps:
                 step(job)
     return dataset
@@ -215,7 +219,10 @@ def _curate_sources(
     first, outage = first_pass(spec, dataset), Outage(spec.resources, work.retried, work.curated_examples)
     progress.stage = "curating"
 
+    space = SpaceWatch(spec, dataset.storage, progress)
+
     def tell() -> None:
+        space.check()
         if committer.late_copies and work.parts.types:
             progress.warn([_LATE_COPIES])
         show(progress)

@@ -1,14 +1,12 @@
-"""A job's output folder: claim it, lock it and check its free space."""
+"""A job's output folder: claim it and lock it."""
 
 import json
 import os
 import shlex
-import shutil
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import reduce
 from operator import getitem
-from pathlib import Path
 from typing import Any, TypeVar
 
 from curation.data_files import read_yaml
@@ -25,13 +23,13 @@ from pipelines.catalog.transaction import transaction
 from pipelines.errors import Refused
 from pipelines.job.job_filters import note_earlier_filters
 from pipelines.job.lowered_minimum import note_lowered
+from pipelines.job.space import check_space as check_space
 from pipelines.job.status.live import NAME as LIVE
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.former_models import with_text_detector
 
 _T = TypeVar("_T")
-_SPARE_BYTES = 64 * 2**20
 _IGNORED = (TABLES_LOCK, lease.NAME, attempts.PREFIX, *DESKTOP_FILES)
 
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
@@ -232,24 +230,3 @@ def _refusing(context: AbstractContextManager[_T]) -> Iterator[_T]:
         except (DatasetError, SchemaError) as error:
             raise Refused(str(error)) from None
         yield given
-
-
-def check_space(storage: Storage, sources: int, size: int) -> None:
-    """Refuse a local output folder that cannot hold the clips.
-
-    Copied clips are as large as their sources, so what is needed is the size in bytes of these, and 64 MiB to work
-    with.
-    """
-    if not storage.is_local:
-        return
-    needed = size + _SPARE_BYTES
-    free = shutil.disk_usage(Path(storage.path())).free
-    if sources and free < needed:
-        raise Refused(
-            f"{storage.root}: no space: {_gigabytes(free)} free, the clips of {sources} sources may need "
-            f"{_gigabytes(needed)}; free some, or choose another output folder"
-        )
-
-
-def _gigabytes(size: int) -> str:
-    return f"{size / 1e9:.2f} GB"

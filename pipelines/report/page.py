@@ -40,6 +40,7 @@ from pipelines.catalog.words.filters import Filter, dropping_filters, filters_of
 from pipelines.catalog.words.reasons import videos_without_clips
 from pipelines.report import figures
 from pipelines.report.cards import EXAMPLES, at_edges, cards_of, compared_column
+from pipelines.report.cpu_time import with_all_cpu_time
 from pipelines.report.usage import read_usage
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.
@@ -72,7 +73,7 @@ def write_report(dataset: str | Dataset, name: str, scores: Scores | None = None
         where.storage.write(f"statistics/{name}.json", as_json(public(found)).encode())
         rows = map(public_rows, per_source(scores, bounds))
         write_parquet(where, f"statistics/{name}.sources.parquet", PER_SOURCE, rows, repetitive=["status", "reason"])
-        page = render(where, name, found, scores, bounds, decision)
+        page = render(where, name, with_all_cpu_time(found, where.storage), scores, bounds, decision)
         if sample_of(scores):  # with so many clips, the dashboard's first screen needs these from the cache
             slider_summaries(scores, bounds)
             can_mask(scores)

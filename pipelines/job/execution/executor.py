@@ -127,7 +127,8 @@ def stream(executor: Executor, items: Iterable[tuple[str, pa.Table]], attempts: 
 
     An item whose worker died is tried again last, when what crowded it out of memory has probably finished. The event
     `retry` says that its messages so far are void. A long video has `progress` events, with the `fraction` that is
-    finished and its `duration_s`, and is shared among the workers once some have nothing else to do.
+    finished and its `duration_s`, and is shared among the workers once some have nothing else to do. In a local
+    process, a shorter one has `position` events with the same note.
 
     Raises:
         JobFailed: the writer cannot write.

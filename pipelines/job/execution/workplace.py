@@ -14,6 +14,7 @@ from curation.cluster import connection
 from curation.dataset.segment_copies import keeping_copies
 from curation.dataset.storage import TEMPORARY_PREFIX
 from curation.decisions.rules import Rule
+from curation.machine import total_memory, workers_in_memory
 from curation.scorers.base import BuiltIn
 from curation.scoring.plan import SOURCE, Task, by_stage, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
@@ -21,6 +22,7 @@ from curation.weights.implementations import LOCAL_CAPTIONER
 from curation.weights.published import TRANSNETV2
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
+from pipelines.job.execution._local_meter import LocalMeter
 from pipelines.job.execution.division import LEAST_GPUS, coordinators_for, coordinators_for_gpus, divided, narrowest
 from pipelines.job.execution.executor import Event, Executor, Stage, stream
 from pipelines.job.execution.local import LocalExecutor
@@ -155,6 +157,7 @@ class Workplace(ExitStack):
         self.metrics: Metrics | None = None
         self.membership: Membership | None = None
         self.inputs: Iterable[str] = ()
+        self._local_meters: list[LocalMeter] = []
 
     def __enter__(self) -> Self:
         self.enter_context(using(self._task_cpus, self._trust))
@@ -190,6 +193,10 @@ class Workplace(ExitStack):
             # Of local processes on CPUs, the table of sources has the same times.
             if usage and has_worked and (self.metrics is not None or usage.gpus or usage.tokens_per_s):
                 add_usage(self._dataset.storage, usage)
+
+    def local_stages_cpu_s(self) -> float:
+        """Return the CPU time of local processes that the table of sources has: that of all stages but the writer."""
+        return sum(stage.totals.cpu_s for meter in self._local_meters for stage in meter.read().stages[:-1])
 
     def shares(self, work: Work, items: int) -> list[StartExecutor]:
         """What each coordinator of a large job runs; nothing where the driver can dispatch so many items alone."""
@@ -242,12 +249,15 @@ class Workplace(ExitStack):
                 self._progress.warn(notes)
                 # A large video is probably long. Its helpers load their models while the first worker opens it.
                 expected = max(number, int(size) // _RANGE_BYTES if math.isfinite(size) else 0)
-                processes = 1 if large else max(1, min(self._cpus, expected))
-                spare = work.stages(spec, pools, 1), 0 if large else self._cpus - processes  # for a long video's ranges
+                most = 1 if large else self._most_processes()
+                processes = max(1, min(most, expected))
+                spare = work.stages(spec, pools, 1), most - processes  # for a long video's ranges
                 threads = self._cpus // processes if large or any(map(_has_slow_model, tasks)) else 1
-                processes += 0 if large else self._for_waiting(number)
+                processes += 0 if large else min(self._for_waiting(number), max(0, workers_in_memory() - most))
                 local = LocalExecutor(work.stages(spec, pools, threads), processes, spare, items=number)
                 self._progress.usage.follow(local.meter.read)
+                self._local_meters.append(local.meter)
+                self._show(self._progress)
                 return local
         metrics, membership = self._connect()
         from pipelines.job.execution.on_ray import RayExecutor
@@ -256,6 +266,18 @@ class Workplace(ExitStack):
         executor.negotiate = membership.negotiate
         self._progress.usage.follow(lambda: executor.usage)
         return executor
+
+    def _most_processes(self) -> int:
+        """One for each CPU, as far as the memory holds them. A number that the user has set stands."""
+        fitting = workers_in_memory()
+        if fitting >= self._cpus:
+            return self._cpus
+        holds = f"{total_memory() / 1e9:.1f} GB of memory hold about {fitting} of {self._cpus} workers"
+        if self._spec.resources.cpus:
+            self._progress.warn([f"{holds}; lower resources.cpus if they crash"])
+            return self._cpus
+        self._progress.warn([f"{holds}, so no more are started; resources.cpus sets their number"])
+        return fitting
 
     def _for_waiting(self, items: int) -> int:
         """Further processes, for the CPUs of those that wait for the store: with tiny videos, a third of the time."""

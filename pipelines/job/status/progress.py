@@ -21,6 +21,7 @@ from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.words.formatting import value
 from pipelines.job.status.live import Progress
+from pipelines.report.cpu_time import CpuTime
 from pipelines.store.commit import TIMINGS
 
 _PLAIN_EVERY_S = 15.0
@@ -174,6 +175,7 @@ def summary(
     kept_by_decision: tuple[str, int, float] | None = None,
     candidates: tuple[int, float] | None = None,
     trimmed_s: float = 0.0,
+    outside_stages: CpuTime | None = None,
 ) -> list[Table]:
     """The final tables: sources by status and reason, yield in seconds, processor time by stage.
 
@@ -211,10 +213,13 @@ def summary(
     cost = Table("stage", "CPU s", "x real time", box=None)
     for numeric in cost.columns[1:]:
         numeric.justify = "right"
-    for name in TIMINGS:
-        if sources[name].null_count < sources.num_rows:
-            spent = _sum(sources[name])
-            cost.add_row(name.removesuffix("_s"), f"{spent:.1f}", value(seconds_in / spent) if spent else "")
+    measured = [name for name in TIMINGS if sources[name].null_count < sources.num_rows]
+    steps = {name.removesuffix("_s"): _sum(sources[name]) for name in measured}
+    if outside_stages and outside_stages.by_step():
+        steps |= outside_stages.by_step()
+        steps["in all"] = sum(steps.values())
+    for name, spent in steps.items():
+        cost.add_row(name, f"{spent:.1f}", value(seconds_in / spent) if spent else "")
     tables = [outcome, footage, cost]
     if sources["caption_tokens_in"].null_count < sources.num_rows:
         tokens = Table("captions", "tokens", box=None)
