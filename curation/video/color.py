@@ -12,7 +12,7 @@ import numpy as np
 from av.container import InputContainer
 from av.video.format import VideoFormat
 from av.video.frame import VideoFrame
-from av.video.reformatter import ColorRange, Colorspace
+from av.video.reformatter import ColorRange, Colorspace, Interpolation
 from av.video.stream import VideoStream
 from numpy.typing import NDArray
 
@@ -118,13 +118,32 @@ def _over_black(frame: VideoFrame) -> VideoFrame:
 
 
 def to_rgb(
-    frame: VideoFrame, width: int | None = None, height: int | None = None, interpolation: str = "AREA"
+    frame: VideoFrame,
+    width: int | None = None,
+    height: int | None = None,
+    interpolation: str = "AREA",
+    *,
+    accurate: bool = True,
 ) -> NDArray[np.uint8]:
-    """An `interpreted` frame as SDR RGB (height, width, 3), in its stored orientation."""
+    """An `interpreted` frame as SDR RGB (height, width, 3), in its stored orientation.
+
+    Args:
+        accurate: False takes FFmpeg's faster default, which makes 4:2:0 and 4:2:2 video 1 to 2 levels of 255 too dark.
+            Stored scores, their thresholds and the stages that versions up to 0.9 began depend on those values.
+    """
     color = Color.of(frame)
     plain = color.tone_mapping == "none"
+    width, height = width or frame.width, height or frame.height
+    flags = Interpolation[interpolation]
+    if not plain and height == frame.height and (accurate or width % 2):
+        # With a shorter filter, FFmpeg's 16-bit output at full chroma has false colors. Odd widths always get it.
+        flags = Interpolation.BICUBIC
+    elif accurate and (width, height) == (frame.width, frame.height):
+        flags = Interpolation.BILINEAR  # only chroma is scaled, for which bicubic takes twice as long
+    if accurate:
+        flags |= Interpolation.FULL_CHR_H_INT | Interpolation.ACCURATE_RND
     # One thread: by default the scaler starts one per core for every frame.
-    scaled = frame.reformat(width, height, "rgb24" if plain else "rgb48le", interpolation=interpolation, threads=1)
+    scaled = frame.reformat(width, height, "rgb24" if plain else "rgb48le", interpolation=flags, threads=1)
     pixels: Any = scaled.to_ndarray()
     return pixels if plain else _tone_mapped(pixels, color)
 

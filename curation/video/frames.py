@@ -314,7 +314,7 @@ class FilmFrames:
         width, height = _fit(self.info.display_size, short_side_px)
         if self.info.rotation in (90, 270):
             width, height = height, width
-        return _turned(to_rgb(frame, width, height), self.info)
+        return _turned(to_rgb(frame, width, height, accurate=False), self.info)
 
     def _shrink(self, frame: VideoFrame, size: tuple[int, int] | None = None) -> np.ndarray:
         """Upright RGB at `size` (the small size). Planes are shrunk before they become RGB: faster than swscale."""
@@ -323,7 +323,7 @@ class FilmFrames:
             width, height = height, width
         stored = stored_planes(frame)
         if stored is None or Color.of(frame).tone_mapping != "none":
-            rgb = to_rgb(frame, width, height)
+            rgb = to_rgb(frame, width, height, accurate=False)
         else:
             planes = [eight_bits(shrunk(plane, (width, height)), stored[1]) for plane in stored[0]]
             rgb = cv2.transform(cv2.merge(planes), _rgb_matrix(frame))

@@ -14,6 +14,7 @@ import av
 import numpy as np
 import torch
 import webdataset
+from av.video.reformatter import Interpolation
 
 FRAMES, WIDTH, HEIGHT = 8, 64, 36
 
@@ -24,9 +25,13 @@ def is_long_enough(sample: dict[str, Any]) -> bool:
 
 def decode(sample: dict[str, Any]) -> dict[str, Any]:
     """Return the caption, and the first frames as (FRAMES, 3, HEIGHT, WIDTH)."""
+    # Without the last two flags, frames come out about 2 of 255 too dark.
+    scaling = Interpolation.BILINEAR | Interpolation.FULL_CHR_H_INT | Interpolation.ACCURATE_RND
     with av.open(io.BytesIO(sample["mp4"])) as container:
         first = islice(container.decode(video=0), FRAMES)
-        frames = [frame.to_ndarray(format="rgb24", width=WIDTH, height=HEIGHT) for frame in first]
+        frames = [
+            frame.to_ndarray(format="rgb24", width=WIDTH, height=HEIGHT, interpolation=scaling) for frame in first
+        ]
     video = torch.from_numpy(np.stack(frames)).permute(0, 3, 1, 2) / 255
     return {"video": video, "caption": sample["txt"].decode()}
 

@@ -51,11 +51,13 @@ class ClipDataset(Dataset[TrainingSample]):
         replace_bad: bool = False,
         whole_clips: bool = False,
         near_keyframes: bool = False,
+        accurate_colors: bool = True,
     ) -> None:
         self.sources, self.plan, self.streams = sources, plan, streams
         self._rates_fps, self._random_crop = rates_fps, random_crop
         self._caption_weights, self._replace_bad = dict(caption_weights), replace_bad
         self._whole_clips, self._near_keyframes = whole_clips, near_keyframes
+        self.accurate_colors = accurate_colors
         self._batch: Batch | None = None
 
     def __getitem__(self, where: tuple[int, int]) -> TrainingSample:
@@ -121,12 +123,13 @@ class ClipDataset(Dataset[TrainingSample]):
             if kind == "latents":
                 return read_latents(data, sample, bucket)
             if kind == "image":
-                taken = read_image(data, size, crop=crop, mask=_mask(meta))
+                taken = read_image(data, size, crop=crop, mask=_mask(meta), accurate=self.accurate_colors)
             else:
                 draws = self.streams.draws(Purpose.FRAMES, ordinal)
                 taken = read_clip(
                     data, bucket.frames, size, rates_fps=self._rates_fps, choose=draws, crop=crop,
                     whole=self._whole_clips, mask=_mask(meta), near_keyframes=self._near_keyframes,
+                    accurate=self.accurate_colors,
                 )  # fmt: skip
         except CannotRead as error:
             raise SampleError(f"sample {key} of {url}: {error}") from error

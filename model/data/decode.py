@@ -93,6 +93,7 @@ def read_clip(
     whole: bool = False,
     mask: Mask = (),
     near_keyframes: bool = False,
+    accurate: bool = True,
 ) -> Frames:
     """Decode `frames` frames from a clip.
 
@@ -105,6 +106,7 @@ def read_clip(
         whole: spread the frames over the whole clip, at whatever rate that is.
         mask: the clip's, which is scaled and cropped with its frames.
         near_keyframes: draw a single frame by `pick_near_keyframe`.
+        accurate: as for `to_rgb`.
 
     Raises:
         CannotRead: not a video, or too short for the frames at any rate in the range.
@@ -125,7 +127,7 @@ def read_clip(
                 wanted, fps = spread(pts * base, frames)
             else:
                 wanted, fps = pick_frames(pts * base, frames, rates_fps, choose)
-            return replace(_decode(container, stream, pts, wanted, size, crop, mask), fps=fps)
+            return replace(_decode(container, stream, pts, wanted, size, crop, mask, accurate=accurate), fps=fps)
     except av.FFmpegError as error:
         raise CannotRead(f"cannot be decoded ({error})") from error
 
@@ -255,6 +257,8 @@ def _decode(
     size: tuple[int, int],
     crop: np.random.Generator | None,
     mask: Mask,
+    *,
+    accurate: bool,
 ) -> Frames:
     """The wanted frames, without their rate."""
     needed = {int(p) for p in pts[wanted]}
@@ -267,7 +271,7 @@ def _decode(
             for frame in shown_frames(_Skipping(container, needed), stream):  # type: ignore[arg-type]
                 if frame.pts in needed:
                     aspect = float(stream.sample_aspect_ratio or stream.codec_context.sample_aspect_ratio or 1)
-                    taken[frame.pts] = fit(frame, size, place, aspect)
+                    taken[frame.pts] = fit(frame, size, place, aspect, accurate=accurate)
                     if len(taken) == len(needed):
                         break
         except _Corrupt:
@@ -296,12 +300,15 @@ def _with_window(pixels: np.ndarray, times_s: np.ndarray, mask: Mask, frame: av.
     return Frames(pixels, 0.0, float(times_s[0]), covered, (left / width, top / height, right / width, bottom / height))
 
 
-def read_image(data: bytes, size: tuple[int, int], *, crop: np.random.Generator | None, mask: Mask = ()) -> Frames:
+def read_image(
+    data: bytes, size: tuple[int, int], *, crop: np.random.Generator | None, mask: Mask = (), accurate: bool = True
+) -> Frames:
     """An image as a clip of one frame. Raises CannotRead when it is not an image."""
     picture = np.array(open_picture(io.BytesIO(data)))
     place = (0.5, 0.5) if crop is None else (float(crop.random()), float(crop.random()))
     frame = av.VideoFrame.from_ndarray(picture, format="rgb24")
-    return _with_window(fit(frame, size, place)[None], np.zeros(1), mask, frame, _window(frame, size, place, 1.0))
+    pixels = fit(frame, size, place, accurate=accurate)
+    return _with_window(pixels[None], np.zeros(1), mask, frame, _window(frame, size, place, 1.0))
 
 
 def open_picture(source: str | Path | IO[bytes]) -> Image.Image:
@@ -367,16 +374,22 @@ def _eight_bits(image: Image.Image) -> Image.Image:
 
 
 def fit(
-    frame: av.VideoFrame, size: tuple[int, int], place: tuple[float, float], pixel_aspect: float = 1.0
+    frame: av.VideoFrame,
+    size: tuple[int, int],
+    place: tuple[float, float],
+    pixel_aspect: float = 1.0,
+    *,
+    accurate: bool = True,
 ) -> np.ndarray:
     """Scale a frame to cover (height, width), crop at `place`, turn as its display matrix says: uint8 (H, W, 3).
 
     Args:
         place: 0..1 down and right, in the stored picture.
         pixel_aspect: width of its pixels over their height.
+        accurate: as for `to_rgb`.
     """
     window = _window(frame, size, place, pixel_aspect)
-    return turned(to_rgb(frame, window.width, window.height, "BICUBIC")[window.part], frame)
+    return turned(to_rgb(frame, window.width, window.height, "BICUBIC", accurate=accurate)[window.part], frame)
 
 
 def _window(frame: av.VideoFrame, size: tuple[int, int], place: tuple[float, float], pixel_aspect: float) -> _Window:

@@ -44,7 +44,7 @@ from model.training.run_file.config_file import ConfigError, check_ranks, render
 from model.training.stage import ClipsRemoved, StageTrainer, run_settings
 from model.training.stage_data.latents_check import check_autoencoder
 from model.training.stage_data.run_data import DataWatch, RunData
-from model.training.stage_data.samples import StageData, motion_map, stage_data
+from model.training.stage_data.samples import ACCURATE_COLORS, StageData, motion_map, stage_data
 from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, forget_clips, held_out_shards
 from model.training.step.compiler_faults import why_not_compile
 from model.training.step.cost import MemoryEstimate
@@ -378,6 +378,7 @@ def checked_data(config: TrainConfig, stage: StageConfig, model: VideoModel) -> 
             pinned, replace(stage, data=None), seed=config.seed, size_multiple=model.size_multiple,
             held_out=held_out, keep_overlap=began is not None and began.get(HELD_OUT) is None,
             keep_validation_side=began is not None and VALIDATION_SIDE not in began,
+            accurate_colors=began is None or ACCURATE_COLORS in began,
         )  # fmt: skip
         others = [data.held_out, clips_to_sample(config.data, stage, data) if config.saving.validate_every else None]
         tables = {data.table, data.pictures, *(each.table for each in others if each is not None)}

@@ -28,6 +28,8 @@ from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, Op
 
 _MIX_CYCLE = 100  # steps in which every shape gets its turns, so that the weights of a mix are met to a percent
 _STALE = "are stale latents"
+ACCURATE_COLORS = "data.accurate_colors"
+"""A setting of checkpoints. A stage that 0.9 or an earlier version began has none, and keeps its darker frames."""
 
 
 class Usage(NamedTuple):
@@ -92,6 +94,8 @@ class StageData:
         settings = self.shards.settings() | ({HELD_OUT: None} if self.keeps_overlap else {})
         if self.keeps_validation_side:
             settings.pop(VALIDATION_SIDE, None)
+        if self.dataset.accurate_colors:
+            settings[ACCURATE_COLORS] = True
         return settings
 
     def usage(self, steps: int) -> list[Usage]:
@@ -121,6 +125,7 @@ def stage_data(
     held_out: Sequence[str] = (),
     keep_overlap: bool = False,
     keep_validation_side: bool = False,
+    accurate_colors: bool = True,
 ) -> StageData:
     """Open the shards and lay out the stage's batches.
 
@@ -130,6 +135,7 @@ def stage_data(
         held_out: the shards whose videos are not trained on.
         keep_overlap: train on these videos and on second copies of clips all the same, as earlier releases did.
         keep_validation_side: the same for videos of a validation split that have no held-out clip.
+        accurate_colors: see `ACCURATE_COLORS`.
 
     Raises:
         DataError: a shard cannot be used, or no sample suits the stage.
@@ -165,6 +171,7 @@ def stage_data(
         replace_bad=data.bad_sample == "replace",
         whole_clips=wanted.whole,
         near_keyframes=stage.image_frames == "near_keyframes",
+        accurate_colors=accurate_colors,
     )
     if len(shapes) > 1:
         sized = (f"{shape.source.bucket} ({len(order)})" for shape, order in zip(shapes, orders, strict=True))

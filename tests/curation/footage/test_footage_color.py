@@ -6,16 +6,18 @@ from typing import Any
 import cv2
 import numpy as np
 import pytest
+from av import VideoFrame
 from curation.clips.retime import retimed
 from PIL import Image
 
 from curation.clips.clip import Stretch
 from curation.dataset.segment import FinishedClip
-from curation.video.color import Color
+from curation.video.color import Color, to_rgb
 from model.data.decode import read_clip
 from tests.curation.clips.deliveries import cropped
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg
 from tests.media import film
+from tests.media.packaged import film_frames
 from tests.sweeps import sweep
 
 PATCHES = np.array([[200, 30, 30], [30, 180, 30], [30, 30, 200], [30, 30, 30], [225, 225, 225]], np.uint8)
@@ -143,6 +145,15 @@ def test_hdr_looks_like_its_sdr_version(tmp_path: Path, kind: str, target: str, 
         wanted = saturation_and_highlights(expected[view])
         assert saturation_and_highlights(found[view]) == pytest.approx(wanted, rel=0.12), view
         assert np.abs(found[view].astype(int) - expected[view]).mean() < 4, view
+
+
+@pytest.mark.parametrize("accurate", [True, False])
+def test_hdr_has_the_same_colors_at_every_size(accurate: bool) -> None:
+    frame = VideoFrame.from_ndarray(film_frames("bikes.mp4", 1)[0]).reformat(160, 96, "yuv420p10le")
+    Color(colorspace=9, color_primaries=9, color_trc=18).tag(frame)  # HLG
+    sizes = [(80, 48), (81, 48), (160, 96), (213, 96), (214, 96), (320, 192)]
+    means = [to_rgb(frame, *size, accurate=accurate).mean(axis=(0, 1)) for size in sizes]
+    assert np.ptp(means, axis=0).max() < 2
 
 
 def test_highlights_above_white_keep_their_order(tmp_path: Path) -> None:

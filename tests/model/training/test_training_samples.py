@@ -11,7 +11,9 @@ from click.testing import CliRunner
 
 from model.commands.train import train as command
 from model.data.shards import DataError
-from model.training.run import run
+from model.training.checkpoints.manifest import Manifest, write_manifest
+from model.training.checkpoints.starting_point import starting_point
+from model.training.run import checked_data, run
 from model.training.stage_data.precompute import precompute
 from model.video_io import film_frames
 from tests.model.training.training_configs import FEW, small_run, written
@@ -109,3 +111,18 @@ def test_numbers_reach_tensorboard(tmp_path: Path) -> None:
     events.Reload()
     assert events.Scalars("loss")[0].value == 2.0
     assert "mfu" not in events.Tags()["scalars"], "what is not known is no number"
+
+
+def test_a_stage_keeps_the_colors_that_it_began_with(tmp_path: Path, shards: Path) -> None:
+    config = small_run(tmp_path, shards, "preset: image-to-video-320, name: a")
+    model = starting_point(config, config.stages[0], None)
+
+    def resumed_from(step, settings):
+        write_manifest(tmp_path / "01-a/checkpoints", Manifest(step, settings, 0, {}))
+        return checked_data(config, config.stages[0], model)
+
+    new = checked_data(config, config.stages[0], model)
+    of_0_9 = resumed_from(1, new.shards.settings())
+    stages = (new, resumed_from(2, new.settings), of_0_9, resumed_from(3, of_0_9.settings))
+    levels = [each.dataset[0, 0].frames.mean() for each in stages]
+    assert levels[0] == levels[1] > levels[2] == levels[3]

@@ -14,6 +14,7 @@ from playwright.sync_api import Page, expect
 
 import clipmill
 from curation.decisions.rules import parse_rules
+from curation.video.color import to_rgb
 from pipelines.dashboard.view import write_rules
 from pipelines.report.page import write_report
 from tests.pipelines.dashboard.pages import fetch
@@ -36,7 +37,7 @@ def test_browse_shows_and_plays_the_delivered_clip(page: Page, server: str, othe
     assert shape_of(fetch(image)[2]) == pytest.approx(224 / 108, rel=0.05)
     played = fetch(page.locator("#player").evaluate("video => video.src"))[2]
     with av.open(io.BytesIO(played)) as video:
-        frames = np.stack([frame.to_ndarray(format="rgb24") for frame in video.decode(video=0)])
+        frames = np.stack([to_rgb(frame) for frame in video.decode(video=0)])
     assert np.abs(frames.astype(int) - clip.frames()).mean() < 3
     page.goto(f"{server}/d/flawed/clip/{clip.clip_id}?{rules}")
     assert fetch(page.get_by_label("As exported").evaluate("video => video.src"))[2] == played
