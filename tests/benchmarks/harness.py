@@ -54,6 +54,7 @@ def find_listed(videos: Iterable[Video], *folders: Path) -> dict[Path, Video]:
 class Cost:
     wall_s: float = 0.0
     cpu_s: float = 0.0
+    peak_bytes: int = 0  # of a command: the resident memory of its processes together
 
 
 @contextlib.contextmanager
@@ -76,18 +77,20 @@ def of_command(*arguments: object, environment: Mapping[str, str] | None = None)
     if environment:  # it may name another checkout, which the installed script does not fit
         command[:1] = sys.executable, "-P", "-c", "from pipelines.commands.main import main; main()"
     polled_s: dict[int, float] = {}
-    own_before_s = time.process_time()
+    own_before_s, peak_bytes = time.process_time(), 0
     with timed() as cost:
         root = psutil.Popen(command, stdout=subprocess.DEVNULL, env=environment)
         while root.poll() is None:
             with contextlib.suppress(psutil.Error):
-                for process in (root, *root.children(recursive=True)):
+                processes = root, *root.children(recursive=True)
+                for process in processes:
                     polled_s[process.pid] = sum(process.cpu_times()[:2])
+                peak_bytes = max(peak_bytes, sum(process.memory_info().rss for process in processes))
             time.sleep(0.25)
     if root.returncode:
         raise SystemExit(f"clipmill {arguments[0]} ended with {root.returncode}")
     polling_s = time.process_time() - own_before_s
-    return Cost(cost.wall_s, max(cost.cpu_s - polling_s, sum(polled_s.values())))
+    return Cost(cost.wall_s, max(cost.cpu_s - polling_s, sum(polled_s.values())), peak_bytes)
 
 
 def of_decoding(paths: Iterable[str | Path]) -> Cost:

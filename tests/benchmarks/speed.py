@@ -2,6 +2,13 @@ r"""The whole job, by default and with `--preset clean`, against a bare decode a
 
     python -m tests.benchmarks.speed FOLDER [--python /path/to/v2d/bin/python] [--data-juicer /path/to/bin/python]
 
+For long, edited HD video, and against the checkout of an earlier release:
+
+    python -m curation.weights.training_videos tests/benchmarks/speed_videos.json FOLDER --part test
+    python -m tests.benchmarks.speed FOLDER --release CHECKOUT --only clean exact --python /path/to/v2d/bin/python
+
+`--release` adds a table of both datasets of `--preset clean`: their bytes, and what `shard_quality` measures.
+
 Data-Juicer cuts and measures motion as in `clean_peer`, which says how to install it, with one process for each CPU.
 Its text filter is left out, as it takes most of its time on a CPU.
 
@@ -32,8 +39,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import av
+import numpy as np
 
-from tests.benchmarks import clean_peer
+from tests.benchmarks import clean_peer, shard_quality
 from tests.benchmarks.harness import Cost, new_parser, of_command, of_decoding, print_table, timed
 from tests.media import Shot, make_film
 
@@ -42,14 +50,18 @@ _SHARDS_A_PROCESS = 4  # video2dataset starts a new process after five, which wo
 _SAME_WORK = ("clips.mode=keyframe", "scores.motion=only", "scores.versions.motion_coarse=1", "scores.text=off")
 _HEADER = ["job", "clock, s", "of it start, s", "CPU, decodes", "of it start", "delivered, s"]
 _HEADER += ["clock s an hour delivered, no start", "GB an hour delivered"]
+_CLEAN = ("--preset", "clean")
+_DATASET_HEADER = ["job", "CPU, s", "peak memory, MB", "dataset, MB", "clips delivered", "luma PSNR, dB", "worst clip"]
+_DATASET_HEADER += ["samples a CPU second"]
 
 
 class Run(NamedTuple):
-    """The cost of a job, and the seconds of video and the bytes in its shards."""
+    """The cost of a job, and the seconds of video and the bytes in its shards. `dataset`: see `_dataset_cells`."""
 
     cost: Cost
     delivered_s: float
     delivered_bytes: int
+    dataset: Sequence[str] = ()
 
 
 def main() -> None:
@@ -58,24 +70,39 @@ def main() -> None:
     parser.add_argument("--python", help="of the environment that holds video2dataset")
     parser.add_argument("--data-juicer", metavar="PYTHON", help="of the environment that holds Data-Juicer")
     parser.add_argument("--same-work", action="store_true", help="only the rows of cuts, keyframe clips and flow")
+    parser.add_argument("--release", type=Path, metavar="CHECKOUT", help="also run its --preset clean")
+    parser.add_argument("--only", nargs="+", metavar="WORD", help="only the rows whose names have one of these")
     options = parser.parse_args()
     jobs: dict[str, Callable[[Path], Run]] = {
         "clipmill curate": _ours,
-        "clipmill curate --preset clean": partial(_ours, options=("--preset", "clean")),
+        "clipmill curate --preset clean": partial(_ours, options=_CLEAN, judged=bool(options.release)),
         "clipmill curate, video2dataset's work": partial(_ours, options=[f"--set={each}" for each in _SAME_WORK]),
     }
+    if options.release:
+        jobs["the release, --preset clean"] = partial(_ours, options=_CLEAN, checkout=options.release, judged=True)
     for precision in ("keyframe_adjusted", "exact") if options.python else ():
         jobs[f"video2dataset, {precision}"] = partial(_peer, python=options.python, precision=precision)
     if options.data_juicer:
         jobs["Data-Juicer"] = partial(_data_juicer, python=options.data_juicer)
     if options.same_work:
         jobs = {name: job for name, job in jobs.items() if name.endswith(("work", "keyframe_adjusted"))}
+    if options.only:
+        jobs = {name: job for name, job in jobs.items() if any(word in name for word in options.only)}
     folder = options.folder.absolute()
     decode = of_decoding(sorted(folder.iterdir()))
     print(f"one single-threaded decode: {decode.wall_s:.1f} s by the clock, {decode.cpu_s:.1f} s of CPU time")
+    runs: dict[str, Run] = {}
+
+    def measured_row(name: str, tiny: Path) -> list[str]:
+        start, runs[name] = _start(jobs[name], tiny), jobs[name](folder)
+        return _row(name, start, runs[name], decode)
+
     with tempfile.TemporaryDirectory() as tiny:
         make_film(Path(tiny) / "tiny.mp4", [Shot("bunny", 75)], [], size=(128, 72), gop=12)
-        print_table(_HEADER, (_row(name, _start(job, Path(tiny)), job(folder), decode) for name, job in jobs.items()))
+        print_table(_HEADER, (measured_row(name, Path(tiny)) for name in jobs))
+    if options.release:
+        print()
+        print_table(_DATASET_HEADER, ([name, *run.dataset] for name, run in runs.items() if run.dataset))
 
 
 def _start(job: Callable[[Path], Run], tiny: Path) -> Cost:
@@ -91,10 +118,23 @@ def _row(name: str, start: Cost, run: Run, decode: Cost) -> list[str]:
     return [name, f"{run.cost.wall_s:.1f}", f"{start.wall_s:.1f}", *decodes, f"{run.delivered_s:.0f}", an_hour, size]
 
 
-def _ours(videos: Path, options: Sequence[str] = ()) -> Run:
+def _ours(videos: Path, options: Sequence[str] = (), checkout: Path | None = None, judged: bool = False) -> Run:
+    environment = os.environ | {"PYTHONPATH": str(checkout.absolute())} if checkout else None
     with tempfile.TemporaryDirectory() as folder:
-        cost = of_command("curate", videos, "-o", folder, *options)
-        return _of_shards(cost, Path(folder, "shards/default"))
+        cost = of_command("curate", videos, "-o", folder, *options, environment=environment)
+        run = _of_shards(cost, Path(folder, "shards/default"))
+        return run._replace(dataset=_dataset_cells(cost, Path(folder))) if judged else run
+
+
+def _dataset_cells(cost: Cost, dataset: Path) -> list[str]:
+    """Return a job's values for `_DATASET_HEADER`."""
+    shards = dataset / "shards/default"
+    size = sum(path.stat().st_size for path in dataset.rglob("*") if path.is_file())
+    clips = json.loads((shards / "index.json").read_text())["clips"]
+    psnrs_db = shard_quality.clip_psnrs_db(shards) or [math.nan]
+    cells = [f"{cost.cpu_s:.1f}", f"{cost.peak_bytes / 1e6:.0f}", f"{size / 1e6:.1f}", str(clips)]
+    cells += [f"{np.mean(psnrs_db):.1f}", f"{min(psnrs_db):.1f}"]
+    return [*cells, f"{shard_quality.samples_a_cpu_second(shards):.2f}"]
 
 
 def _peer(videos: Path, python: str, precision: str) -> Run:

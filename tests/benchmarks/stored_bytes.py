@@ -1,4 +1,4 @@
-"""What a dataset stores, and what its exports encode: in both qualities, after a joined column, and for three stages.
+"""What a dataset stores, and what its exports encode: in each quality, after a joined column, and for three stages.
 
     clipmill curate VIDEOS -o DATASET --preset clean
     python -m tests.benchmarks.stored_bytes DATASET WORK
@@ -60,9 +60,12 @@ def main() -> None:
     again_s = of_command("export", root).cpu_s - start_s
     print(f"startup {start_s:.1f} s; first export {first_s:.1f} s; after a joined column {again_s:.1f} s", flush=True)
     _print_stages(dataset)
-    high = _row(root, "high", first_s, options.clips)
-    compact_s = of_command("export", root, "--quality", "compact").cpu_s - start_s
-    print_table(_HEADER, [high, _row(root, "compact", compact_s, options.clips)])
+    rows = [_row(root, "source", first_s, options.clips)]
+    for quality in ("high", "compact"):
+        shutil.rmtree(root / "shards/default")  # else it would reuse the clips that two qualities encode alike
+        cpu_s = of_command("export", root, "--quality", quality).cpu_s - start_s
+        rows.append(_row(root, quality, cpu_s, options.clips))
+    print_table(_HEADER, rows)
 
 
 def _print_plan(dataset: Dataset, root: Path) -> None:
