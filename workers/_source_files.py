@@ -6,12 +6,14 @@ import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from typing import Any
 
 from curation.dataset.steps import Steps, saving
 from curation.dataset.storage import Storage
 from curation.fetch.archives import Archives
 from curation.fetch.local_file import Fetched, fetched
+from curation.fetch.opt_out import SKIP, OptOuts
 from curation.fetch.pace import Pace
 from curation.fetch.version import checksum
 
@@ -30,7 +32,7 @@ class SourceFiles:
         """The file and its steps. `asked`: what the driver says after a handover; else empty.
 
         Raises:
-            CannotDecode, Forbidden: as `fetched` does.
+            CannotDecode, Forbidden: as `fetched` does, and for a file that opts out.
             CannotSave: the shared copy cannot be read.
         """
         shared = asked.get("source")
@@ -40,7 +42,10 @@ class SourceFiles:
         storage = Storage(dataset) if dataset else None
         if shared is None:
             with fetched(uri, place, self._archives, pace) as source:
-                yield source, Steps(storage, uri, checksum(source.path))
+                opt_outs = OptOuts(uri, skips=SKIP in place)
+                opt_outs.read_file(source.path, source.columns)
+                columns = {**source.columns, **opt_outs.columns()}
+                yield replace(source, columns=columns), Steps(storage, uri, checksum(source.path))
             return
         if self._last is None:
             assert storage is not None

@@ -23,6 +23,7 @@ from curation.video.scan import Scan as Scan
 VERSION = 1
 MIN_CLIP = "min_clip_s"
 CONTENT_ID = "source_content_id"  # lists often have a column `video_id` or `content_id` of their own
+SOURCE_TYPE = "c2pa_source_type"
 
 
 Score = Column
@@ -96,6 +97,7 @@ CLIPS: pa.Schema = _table(
         _field("source_id", pa.string(), "hash of the source's content, and of its time spans if a list gives any"),
         _field(CONTENT_ID, pa.string(), "hash of the content alone: the same for all time spans of a video"),
         _field("source_uri", pa.string(), "where the source was read from"),
+        _field(SOURCE_TYPE, pa.string(), "how the source was made, by its C2PA manifest, or none; null before 0.10"),
         _field("start_pts", pa.int64(), "first frame's pts in the source", "time_base"),
         _field("end_pts", pa.int64(), "pts at which the last frame's display ends, exclusive", "time_base"),
         _field("time_base", pa.float64(), "seconds per pts unit of the source", "s"),

@@ -19,7 +19,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset import schema
-from curation.decisions.by_part import ClipSet, Scores, clips_where, stored_rows
+from curation.decisions.by_part import ClipSet, Scores, clips_where, most_first, stored_rows, tallies
 from curation.decisions.caption_words import caption_flaws, caption_origins, caption_statistics
 from curation.decisions.decide import Outcome, judge, trims_of
 from curation.decisions.distributions import correlations, described_scores, score_summaries
@@ -29,6 +29,7 @@ from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit
 from curation.decisions.source_table import COSTS, LOSSES
 from curation.decisions.source_table import open_sources as open_sources
 from curation.decisions.videos import PER_VIDEO, clips_of_sources, counted_runs
+from curation.fetch.content_credentials import NO_MANIFEST
 from curation.moved import former
 
 __getattr__ = former(__name__, "curation.decisions._released")
@@ -60,8 +61,16 @@ def statistics(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
         "captions": scores.lasting("captions", lambda: caption_statistics(scores)),
         "caption_origins": scores.lasting("caption_origins", lambda: caption_origins(scores)),
         "caption_flaws": scores.lasting("caption_flaws", lambda: caption_flaws(scores)),
+        "source_types": scores.lasting("source_types", lambda: _source_types(scores)),
         "other": scores.lasting("other", lambda: other_columns(scores)),
     }
+
+
+def _source_types(scores: Scores) -> dict[str, int]:
+    """Count the clips, kept or not, by what their video's C2PA manifest declares."""
+    (counts,) = tallies(scores, [schema.SOURCE_TYPE]).values()
+    del counts[NO_MANIFEST]
+    return most_first(counts)
 
 
 def _rows(con: duckdb.DuckDBPyConnection, sql: str) -> list[tuple[Any, ...]]:

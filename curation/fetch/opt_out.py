@@ -1,9 +1,11 @@
-"""A server's request not to use a video for training: the directives that img2dataset honours, and their relatives."""
+"""A request not to use a video for training: the directives that img2dataset honours, their relatives, and C2PA's."""
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
 from curation.errors import CannotDecode
+from curation.fetch.content_credentials import read_declarations
 
 COLUMN = "robots_opt_out"
 """Of clips, the directives that their video came with."""
@@ -26,9 +28,18 @@ class OptOuts:
         self._uri, self._skips, self._found = uri, skips, set[str]()
 
     def read_headers(self, headers: Headers) -> None:
-        self._found |= _directives(headers)
+        self._add(_directives(headers), "server")
+
+    def read_file(self, path: str, columns: Mapping[str, Any]) -> None:
+        """Read a video's C2PA manifest, in addition to the `columns` that it was downloaded with."""
+        if COLUMN in columns:
+            self._found.update(columns[COLUMN].split(", "))
+        self._add(read_declarations(path).opt_outs, "C2PA manifest")
+
+    def _add(self, directives: Iterable[str], origin: str) -> None:
+        self._found.update(directives)
         if self._found and self._skips:
-            said = f"its server opts out ({self.columns()[COLUMN]}), and input.opt_out is skip"
+            said = f"its {origin} opts out ({self.columns()[COLUMN]}), and input.opt_out is skip"
             raise CannotDecode("opted_out", f"{self._uri}: {said}")
 
     def read_page(self, path: str) -> None:

@@ -19,7 +19,7 @@ from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut
 from curation.cuts.ranges import Range
 from curation.dataset.entries import Entry
-from curation.dataset.schema import CONTENT_ID
+from curation.dataset.schema import CONTENT_ID, SOURCE_TYPE
 from curation.dataset.segment import FinishedClip, Segment
 from curation.dataset.steps import Steps
 from curation.decisions.gates import apply_gates
@@ -61,6 +61,7 @@ class _Source:
         stored: the clips that the dataset has of it already, which are not made again.
         known: the columns of its row so far.
         passes: of shot detection; a second one follows if the first finds combing.
+        source_type: what its C2PA manifest declares.
     """
 
     path: str
@@ -73,6 +74,7 @@ class _Source:
     note: tuple[str | None, str | None] = (None, None)
     ranges: Sequence[Range] = ()
     passes: list[_Shots] = field(default_factory=list)
+    source_type: str | None = None
 
 
 class _ClipMaker:
@@ -120,6 +122,7 @@ class _ClipMaker:
                     made.failures.append(failure)
                     continue
                 clip.row[CONTENT_ID] = source.known[CONTENT_ID]
+                clip.row[SOURCE_TYPE] = source.source_type
                 made.add(clip.row)
                 held.append(clip)
                 if sum(each.nbytes for each in held) >= chosen.segment_bytes or len(held) >= chosen.segment_clips:

@@ -29,6 +29,7 @@ from curation.dataset.segment import ADDED_INDEX, Segment, segment_name
 from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.dataset.timings import add_timings
 from curation.errors import CannotDecode
+from curation.fetch.content_credentials import read_declarations
 from curation.scorers.speech.source import SourceSpeech
 from curation.source._clips import _ClipMaker, _Source
 from curation.source._rows import _identify, _Made, _outcome, _properties
@@ -166,6 +167,7 @@ class SourceStage:
             known[CONTENT_ID] = known.get("source_id")
             info = probe(source.path, audio_track=self.settings.audio_track)
             known |= _properties(info)
+            source.source_type = read_declarations(source.path).source_type
             note, spans = remark(info), Spans(info, source.entries)
             known |= {"source_id": id_with_spans(known["source_id"], source.entries), "duration_s": spans.seconds}
             source.note, source.ranges = spans.note() or note, split(info, spans.windows(), self.settings.range_frames)

@@ -31,7 +31,7 @@ def overwritten_by_copies(dataset: Dataset) -> dict[str, int]:
 
 
 def opt_out_warnings(dataset: Dataset) -> list[str]:
-    """Return a line on the videos of a compacted dataset that were curated although their server opts out."""
+    """Return a line on the videos of a compacted dataset that were curated although they opt out."""
     schema = dataset.clip_schema()
     if opt_out.COLUMN not in schema.names:
         return []
@@ -41,7 +41,7 @@ def opt_out_warnings(dataset: Dataset) -> list[str]:
         return []
     rule = f"{opt_out.COLUMN}: {{not_matches: '*', on_error: keep}}"
     return [
-        f"the servers of {videos} videos opt out of AI training or indexing, as with X-Robots-Tag: noai (see the "
-        f"column {opt_out.COLUMN}). To drop their clips, add the rule `{rule}`; "
+        f"the C2PA manifests or the servers of {videos} videos opt out of AI training or indexing, as with "
+        f"X-Robots-Tag: noai (see the column {opt_out.COLUMN}). To drop their clips, add the rule `{rule}`; "
         "--set input.opt_out=skip leaves out further ones"
     ]

@@ -56,7 +56,7 @@ class Input(_Section):
     encoding: str | None = None
     """Encoding of the lists and sidecars that are not Unicode, e.g. gbk, cp932 or cp1251. null: detect it."""
     opt_out: Literal["record", "skip"] = "record"
-    """Videos whose server opts out, as with `X-Robots-Tag: noai`: `record` that in `robots_opt_out`, or `skip` them."""
+    """Videos that opt out, by C2PA or `X-Robots-Tag: noai`: `record` that in `robots_opt_out`, or `skip` them."""
     partition: str | None = None
     """`3/100`: curate only partition 3 of 100 of the inputs (`--partition`). `clipmill merge` joins the partitions."""
     retry_failed: bool = False

@@ -8,7 +8,9 @@ from typing import Any, NamedTuple
 
 import duckdb
 
+from curation.dataset.schema import SOURCE_TYPE
 from curation.decisions.score_table import quote
+from curation.fetch.content_credentials import NO_MANIFEST
 
 _TOTALS = "count(*), count(DISTINCT source_id), sum(round({} * 1e6)), min(source_id), max(source_id)"
 _TRIMMED_S = "coalesce(clean_end_s - clean_start_s, duration_s)"
@@ -34,11 +36,13 @@ class Contents:
         total: the columns of `_TOTALS`.
         licenses: each license, followed by the same.
         models: pairs of a model and a column that it computed.
+        source_types: like `licenses`, of the clips whose video has a C2PA manifest.
     """
 
     total: Sequence[Any]
     licenses: Sequence[Sequence[Any]]
     models: Sequence[Sequence[str]]
+    source_types: Sequence[Sequence[Any]] = ()
 
     @classmethod
     def of(cls, con: duckdb.DuckDBPyConnection, condition: str = "true", *, trims: bool = False) -> Contents:
@@ -52,7 +56,9 @@ class Contents:
         # One table of combinations: a DISTINCT for each column takes a hash table each, and exceeds the memory limit.
         combinations = con.execute(f"SELECT DISTINCT {', '.join(map(quote, named))} {rows}").fetchall()
         pairs = {(str(model), name) for each in combinations for model, name in zip(each, named, strict=True) if model}
-        return cls(total, licenses, sorted((model, name.removesuffix("_model")) for model, name in pairs))
+        models = sorted((model, name.removesuffix("_model")) for model, name in pairs)
+        declared = f"SELECT {SOURCE_TYPE}, {sums} {rows} GROUP BY 1 HAVING {SOURCE_TYPE} != '{NO_MANIFEST}' ORDER BY 1"
+        return cls(total, licenses, models, con.execute(declared).fetchall())
 
 
 def totals(parts: Iterable[Contents]) -> Totals:
@@ -61,9 +67,18 @@ def totals(parts: Iterable[Contents]) -> Totals:
 
 def by_license(parts: Iterable[Contents]) -> list[tuple[str | None, *Totals]]:
     """The totals of each license, the most frequent first."""
+    return _by_name(each.licenses for each in parts)
+
+
+def by_source_type(parts: Iterable[Contents]) -> list[tuple[str | None, *Totals]]:
+    """Return the totals of each declared source type, the most frequent first."""
+    return _by_name(each.source_types for each in parts)
+
+
+def _by_name(parts: Iterable[Sequence[Sequence[Any]]]) -> list[tuple[str | None, *Totals]]:
     rows: dict[str | None, list[Sequence[Any]]] = {}
     for each in parts:
-        for name, *row in each.licenses:
+        for name, *row in each:
             rows.setdefault(name, []).append(row)
     found = [(name, *_added(some)) for name, some in rows.items()]
     return sorted(found, key=lambda row: (-row[1], row[0] is None, row[0]))
