@@ -11,11 +11,12 @@ import pyarrow.parquet as pq
 from curation.dataset._prefetch import can_prefetch, prefetch
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.extra_columns import conformed, merged_schema, with_free_names
-from curation.dataset.footers import open_parquet
+from curation.dataset.footers import checked_chunks, open_parquet
 from curation.dataset.schema import VERSION
 from curation.dataset.storage import Storage
 
 _THREADED_ABOVE = 1000  # rows; for fewer, handing a hundred columns to threads doubles the time
+_EMPTY_DICTIONARY_BYTES = 24  # at most: a page's header, and an empty frame of Zstandard
 _TAKEN_ROWS = 4096  # decoded at once, until the last wanted row of a row group
 _BUFFER_BYTES, _REQUEST_BYTES = 1 << 20, 8 << 20  # read at once of a column: from a disk, and from an object store
 
@@ -57,7 +58,7 @@ def naming_damage(path: str) -> Iterator[None]:
     """Turn Arrow's errors about the content of a table file into a SchemaError with the file and the way out."""
     try:
         yield
-    except (pa.ArrowInvalid, OSError) as error:
+    except (pa.ArrowInvalid, pa.ArrowNotImplementedError, UnicodeDecodeError, OSError) as error:
         if isinstance(error, OSError) and not _is_about_content(error):
             raise
         raise SchemaError(
@@ -86,6 +87,8 @@ class ColumnReader:
         self.rows: int = self._file.metadata.num_rows
         self.stored = with_free_names(written)
         self._written_name = dict(zip(self.stored.names, written.names, strict=True))
+        if len(self._written_name) < len(written):
+            raise pa.ArrowInvalid("its footer names a column twice")
 
     def read(
         self, columns: Sequence[str] | None = None, schema: pa.Schema | None = None, encoded: Collection[str] = ()
@@ -141,15 +144,19 @@ class ColumnReader:
         is_wanted[rows] = True
         return pa.concat_tables(self.batches(columns, schema, _TAKEN_ROWS, is_wanted))
 
+    def check_footer(self) -> None:
+        """Raise an error if the footer's entry of any column is damaged."""
+        checked_chunks(self._source, self._file.metadata, range(self._file.metadata.num_columns))
+
     def _prefetch(self, names: Sequence[str], groups: Iterable[int]) -> None:
         """From an object store, fetch these columns of these row groups at once. Wide ones are left to be streamed."""
         if not can_prefetch(self._source):
             return
         wanted = set(self._written(names))
         numbers = [number for number, path in enumerate(self._file.reader.column_paths) if path[0] in wanted]
-        ranges = []
-        for group in map(self._file.metadata.row_group, groups):
-            for chunk in map(group.column, numbers):
+        chunks, ranges = checked_chunks(self._source, self._file.metadata, numbers), []
+        for group in groups:
+            for chunk in chunks[group]:
                 start = chunk.dictionary_page_offset or chunk.data_page_offset
                 if 0 < chunk.total_compressed_size <= _REQUEST_BYTES:
                     ranges.append(range(start, start + chunk.total_compressed_size))
@@ -159,18 +166,26 @@ class ColumnReader:
         return [self._written_name[name] for name in names]
 
     def _with_values(self, wanted: pa.Schema) -> list[str]:
-        return [each.name for each in wanted if each.name in self._written_name and not self._is_null(each)]
+        """Leave out the flat columns of which the footer says that they have no value. Most of a dataset's are such."""
+        there = [each for each in wanted if each.name in self._written_name]
+        flat = [each.name for each in there if self._is_flat(each)]
+        numbers = [self._file.reader.column_name_idx(name) for name in self._written(flat)]
+        null = set(flat)
+        for chunks in checked_chunks(self._source, self._file.metadata, numbers):
+            null -= {name for name, chunk in zip(flat, chunks, strict=True) if not _is_null(chunk)}
+        return [each.name for each in there if each.name not in null]
 
-    def _is_null(self, field: pa.Field) -> bool:
-        """Whether the footer says that a flat column has no value. Most of a dataset's columns are such."""
-        if pa.types.is_nested(field.type):  # the statistics of a list count its elements
-            return False
-        if self.stored.field(field.name).type != field.type:  # `conformed` must see that
-            return False
-        number, footer = self._file.reader.column_name_idx(self._written_name[field.name]), self._file.metadata
-        groups = map(footer.row_group, range(footer.num_row_groups))
-        counted = ((group.column(number).statistics, group.num_rows) for group in groups)
-        return all(statistics is not None and statistics.null_count == rows for statistics, rows in counted)
+    def _is_flat(self, field: pa.Field) -> bool:
+        """The statistics of a list count its elements, and `conformed` must see a column of another type."""
+        return not pa.types.is_nested(field.type) and self.stored.field(field.name).type == field.type
+
+
+def _is_null(chunk: pq.ColumnChunkMetaData) -> bool:
+    """Statistics are decoded only where no value is expected, since a damaged minimum makes PyArrow abort."""
+    if not chunk.has_dictionary_page or chunk.data_page_offset - chunk.dictionary_page_offset > _EMPTY_DICTIONARY_BYTES:
+        return False
+    statistics = chunk.statistics
+    return statistics is not None and bool(statistics.null_count == chunk.num_values)
 
 
 def without_halves(table: pa.Table) -> pa.Table:

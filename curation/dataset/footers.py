@@ -4,7 +4,7 @@ That of a file of `clips/` describes hundreds of columns, and a command opens th
 recognized by its bytes, or by its object's hash, so a file that has been replaced never gets its predecessor's.
 """
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -48,6 +48,31 @@ def read_footer(path: str) -> Footer:
             file, schema = open_parquet(source)
             footer = Footer(file.metadata, schema)
         return footer
+
+
+def checked_chunks(source: Any, footer: pq.FileMetaData, numbers: Sequence[int]) -> list[list[pq.ColumnChunkMetaData]]:
+    """Return the footer's entries of these leaf columns, by row group. Raises ArrowInvalid or OSError if damaged.
+
+    `RowGroupMetaData.column` aborts the process on an entry that contradicts the schema. A reader raises an error for
+    the same entry, and with a buffer and batches of no rows it reads nothing from the file.
+    """
+    key = _key_of(source), "checked"
+    checked: frozenset[int] = FOOTERS.get(key) or frozenset()
+    if new := sorted(set(numbers) - checked):
+        _check_chunks(source, footer, new)
+        if key[0] is not None:
+            FOOTERS.put(key, checked.union(new), footer.serialized_size)
+    return [list(map(footer.row_group(group).column, numbers)) for group in range(footer.num_row_groups)]
+
+
+def _check_chunks(source: Any, footer: pq.FileMetaData, numbers: list[int]) -> None:
+    reader = pq.ParquetReader()
+    reader.open(source, metadata=footer, pre_buffer=False, buffer_size=1)
+    types = [footer.schema.column(number).physical_type for number in numbers]
+    for group in range(footer.num_row_groups):
+        next(reader.iter_batches(0, [group], numbers, use_threads=False), None)
+        if [chunk.physical_type for chunk in map(footer.row_group(group).column, numbers)] != types:
+            raise pa.ArrowInvalid("its footer gives a column two types")
 
 
 def _key_of(source: Any) -> Hashable | None:

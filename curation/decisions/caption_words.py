@@ -17,6 +17,8 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset import schema
+from curation.dataset.column_reader import naming_damage
+from curation.dataset.footers import checked_chunks
 from curation.decisions.by_part import ClipSet, Scores, lasting, most_first, reusable, stored_rows, value_counts
 from curation.decisions.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
 from curation.decisions.part_scores import PartScores
@@ -41,10 +43,12 @@ def _count(con: duckdb.DuckDBPyConnection, column: str, relation: str, files: Se
     """How many rows have a caption; where the files' own statistics tell, without reading a caption."""
     found = 0
     for path in files:
-        metadata = pq.read_metadata(path)
-        places = [i for i, name in enumerate(metadata.schema.names) if name == column]
-        for group in range(metadata.num_row_groups):
-            told = metadata.row_group(group).column(places[0]).statistics if places else None
+        with pa.OSFile(str(path)) as source, naming_damage(path):
+            metadata = pq.read_metadata(source)
+            places = [i for i, name in enumerate(metadata.schema.names) if name == column]
+            by_group = checked_chunks(source, metadata, places)
+        for group, chunks in enumerate(by_group):
+            told = chunks[0].statistics if chunks else None
             if told is None or not told.has_null_count:
                 return int(_rows(con, f"SELECT count({quote(column)}) FROM {relation}")[0][0])
             found += metadata.row_group(group).num_rows - told.null_count

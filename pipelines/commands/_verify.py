@@ -22,14 +22,14 @@ _SHARDS_INDEX, _TRAINER_RECORD = "index.json", ".clipmill.json"
 
 @click.command("verify")
 @click.argument("dataset", metavar="DATASET|EXPORT")
-@click.option("--repair", is_flag=True, help="Mark videos that lack clips as failed, so that the job repeats them.")
+@click.option("--repair", is_flag=True, help="Mark damaged videos as failed, so that the job repeats them.")
 @on_address
 @plainly
 def command(dataset: str, repair: bool, address: str | None) -> None:
-    """Check that a dataset with its shards, or an export, has every clip that it reports.
+    """Check that a dataset with its shards, or an export, has every clip that it reports, once.
 
     Rows are counted and the sizes of files compared; no clip is decoded. `clipmill export --verify` also compares the
-    checksums of the shards. Exit code: 0 if nothing is missing or unfinished, else 1.
+    checksums of the shards. Exit code: 0 if nothing is wrong or unfinished, else 1.
     """
     opened = Dataset(dataset)
     storage = opened.storage

@@ -12,10 +12,9 @@ from typing import Any, NamedTuple
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from curation.dataset.column_reader import ColumnReader, naming_damage, open_columns
-from curation.dataset.footers import open_parquet
+from curation.dataset.footers import checked_chunks, open_parquet
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
 from curation.decisions.by_part import value_counts
@@ -88,7 +87,7 @@ class EmbeddingFile:
         storage = Storage(root)
         with storage.open(name) as source, naming_damage(storage.url(name)):
             clips = ColumnReader(source).read([*MODEL_COLUMNS, *_IDENTIFYING], CLIPS)
-            stored = _stored_chunks(open_parquet(source)[0].metadata)
+            stored = _stored_chunks(source)
             heads = [_head(source, chunk) for chunk in stored]
         has_any = np.asarray(pc.and_(clips["embedding_model"].is_valid(), clips["embedding_error"].is_null()))
         is_embedded = has_any & np.asarray(pc.equal(clips["embedding_model"], model).fill_null(False))
@@ -180,11 +179,12 @@ class EmbeddingFile:
         return DatasetError(f"{Storage(self.root).url(self.name)} changed while it was being read; try again")
 
 
-def _stored_chunks(footer: pq.FileMetaData) -> list[Any]:
+def _stored_chunks(source: Any) -> list[Any]:
     """Return what the footer says about the column `embedding` in each row group."""
+    footer = open_parquet(source)[0].metadata
     for number in range(footer.num_columns):
         if footer.schema.column(number).path.startswith("embedding."):
-            return [footer.row_group(group).column(number) for group in range(footer.num_row_groups)]
+            return [chunk for (chunk,) in checked_chunks(source, footer, [number])]
     return []
 
 

@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from curation.dataset.footers import checked_chunks
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.parts import SMALL_FILES, over_parts
 from pipelines.changes.merging._columns import NEAR_COLUMNS, scores_in
@@ -39,8 +40,8 @@ Files = list[dict[str, File]]
 
 def described(source: pa.NativeFile) -> File:
     file, digest = pq.ParquetFile(source), hashlib.blake2b(digest_size=16)
-    for group in map(file.metadata.row_group, range(file.num_row_groups)):
-        for chunk in map(group.column, range(group.num_columns)):
+    for chunks in checked_chunks(source, file.metadata, range(file.metadata.num_columns)):
+        for chunk in chunks:
             if chunk.path_in_schema not in NEAR_COLUMNS:
                 start = chunk.dictionary_page_offset or chunk.data_page_offset
                 digest.update(chunk.path_in_schema.encode())

@@ -4,7 +4,31 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from curation.dataset.column_reader import ColumnReader, naming_damage
 from curation.dataset.footers import open_parquet, read_footer
+from curation.dataset.segment import parquet_bytes
+
+
+def test_no_flipped_bit_of_a_footer_aborts_the_process():
+    table = pa.table({"s": ["a", None], "f": pa.array([1, 2], pa.float32()), "n": pa.nulls(2, pa.int64())})
+    table = table.append_column("l", pa.array([[1], []])).append_column("b", pa.array([True, None]))
+    stream, refused = pa.BufferOutputStream(), 0
+    pq.write_table(table, stream, compression="zstd", store_schema=False)
+    data = stream.getvalue().to_pybytes()
+    for bit in range(8 * pq.read_metadata(pa.BufferReader(data)).serialized_size):
+        damaged = bytearray(data)
+        damaged[-9 - bit // 8] ^= 1 << bit % 8
+        try:
+            with naming_damage("table"):
+                ColumnReader(pa.BufferReader(damaged)).read(schema=table.schema)
+        except ValueError:
+            refused += 1
+    assert refused > 1000
+
+
+def test_a_column_without_values_is_not_read():
+    table = pa.table({"some": [1.0, None], "none": pa.nulls(2, pa.float32()), "text": pa.nulls(2, pa.string())})
+    assert ColumnReader(pa.BufferReader(parquet_bytes(table)))._with_values(table.schema) == ["some"]
 
 
 def test_a_file_that_is_replaced_is_read_as_it_is_now(tmp_path):

@@ -2,6 +2,8 @@
 
 import shutil
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from click.testing import CliRunner
 
@@ -9,6 +11,7 @@ from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.errors import JobFailed
+from tests.pipelines.inputs.test_list_layouts import contradict_footer
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job, write_short_films
 
@@ -62,6 +65,42 @@ def test_what_is_missing_is_named_and_comes_back(whole, out, pattern, keep_bytes
     with in_process():
         assert content(curate(job(whole / "videos", out))) == content(Dataset(whole / "out"))
     assert run("verify", out)[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("rows", "last_id", "words"),
+    [
+        ([0, 1, 2, 2], None, ["duplicate rows for 1 clip"]),
+        ([0, 2, 2], None, ["duplicate rows for 1 clip", "lacks the rows of 1 clip"]),
+        ([0, 1, 2, 2], "f" * 32, ["surplus rows for 1 clip"]),
+    ],
+)
+def test_too_many_rows_are_named_and_repaired(whole, out, rows, last_id, words):
+    table = pq.read_table(out / "clips/part-00000.parquet")
+    clips = table.take(rows).to_pylist()
+    clips[-1]["clip_id"] = last_id or clips[-1]["clip_id"]
+    pq.write_table(pa.Table.from_pylist(clips, table.schema), out / "clips/part-00000.parquet")
+    code, said = run("verify", out)
+    assert (code, [each for each in words if each in said]) == (1, words), said
+    run("verify", out, "--repair")
+    with in_process():
+        assert curate(job(whole / "videos", out)).clips()["clip_id"] == table["clip_id"]
+
+
+def test_the_rows_of_a_late_worker_are_repaired_without_its_video(out):
+    late = pq.read_table(out / "clips/part-00000.parquet").slice(0, 1)
+    pq.write_table(late, out / f"clips/part-{late['source_id'][0]}-0000.parquet")
+    assert "duplicate rows for 1 clip" in run("verify", out)[1]
+    assert run("verify", out, "--repair")[0] == 0
+    assert len(Dataset(out).clips()) == 3
+
+
+@pytest.mark.parametrize(("table", "column"), [("clips", "codec"), ("clips", "source_id"), ("sources", "status")])
+def test_a_table_whose_footer_contradicts_itself_is_named(out, tmp_path, table, column):
+    contradict_footer(out / table / "part-00000.parquet", column)
+    for words in (["verify", out], ["merge", out, "-o", tmp_path / "merged"]):
+        code, said = run(*words)
+        assert (code != 0, f"{table}/part-00000.parquet" in said) == (True, True), said
 
 
 def test_repair_changes_nothing_while_a_table_is_unreadable(out):
