@@ -1,9 +1,12 @@
 """What a clip is: the span of film asked for, and what came of it."""
 
-from dataclasses import dataclass, field
-from typing import Literal
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Literal
 
 from curation.video.scan import Scan
+
+if TYPE_CHECKING:
+    from curation.video.info import VideoInfo
 
 Mode = Literal["smart", "keyframe", "exact"]
 MODES: tuple[Mode, ...] = ("smart", "keyframe", "exact")
@@ -22,6 +25,21 @@ class ClipSpan:
     @property
     def frames(self) -> int:
         return self.end_frame - self.start_frame
+
+    def exact(self, info: "VideoInfo") -> "ClipSpan":
+        """Return the same frames in the pts of `info.exact`."""
+        if (exact := info.exact) is info:
+            return self
+        is_last = self.end_frame == info.frames
+        end_pts = exact.end_pts if is_last else exact.pts[self.end_frame]
+        if self.end_pts < (info.end_pts if is_last else info.pts[self.end_frame]):
+            end_pts -= exact.gaps[self.end_frame - 1]
+        return replace(self, start_pts=int(exact.pts[self.start_frame]), end_pts=int(end_pts))
+
+    def seconds(self, info: "VideoInfo") -> float:
+        """Return its duration, which does not depend on the video's container."""
+        exact = self.exact(info)
+        return (exact.end_pts - exact.start_pts) * float(info.exact.time_base)
 
 
 @dataclass(frozen=True)

@@ -168,7 +168,7 @@ class _Pass:
             if self.pictures is not None and (timed := self.pictures.spans[index]) is not None:
                 info, span, given = self.pictures.info, timed, self.pictures.given
             info = combed_part(info.at_frame(span.start_frame), span.start_frame, span.end_frame)
-            self.open.append(Job(info, span, self.layouts[index], index, self.stream, given))
+            self.open.append(Job(info.exact, span.exact(info), self.layouts[index], index, self.stream, given))
             self.next_span += 1
 
     def _take(self, packet: av.Packet) -> None:

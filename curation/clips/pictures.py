@@ -65,7 +65,7 @@ def telecined_pictures(info: VideoInfo, spans: Sequence[ClipSpan]) -> Pictures |
         timed.append(replace(span, start_pts=start, end_pts=start + lasts * count))
     if not any(timed):
         return None
-    as_film = replace(info, pts=times, time_base=_TICK_S, nominal_rate=rate, interlaced=False, combed=())
+    as_film = replace(info.exact, pts=times, time_base=_TICK_S, nominal_rate=rate, interlaced=False, combed=())
     return Pictures(as_film, timed, fields(info).telecined, given, split)
 
 

@@ -10,7 +10,8 @@ Modes differ in where a span may begin and end:
 
 Gaps in the timestamps, restarts of the clock and changes of format are cuts too. A gap is no footage, kept or lost.
 
-All arithmetic is in pts units, so that kept and lost seconds add up exactly.
+All arithmetic is in pts units, so that kept and lost seconds add up exactly. Where to split follows from the
+frames' exact times, so the container does not matter.
 """
 
 import itertools
@@ -91,25 +92,27 @@ def plan(
     edges = [(cut.start_frame, cut.end_frame) for cut in stored] + [(frame, frame) for frame in info.breaks]
     shots, transitions = _shots(info.frames, edges)
     for start, end in transitions:
-        lost_transition += film.length(start, end)
+        lost_transition += film.stated_length(start, end)
     for shot, (start, end) in enumerate(shots):
-        whole = film.length(start, end)
+        whole = film.stated_length(start, end)
         if not film.long_enough(start, end):
             lost_short += whole
             continue
         begin = min(_first_decodable(info, start), end)  # frames before the first key frame cannot be decoded
         if mode == "keyframe":
             pieces = film.split_at_keys(begin, end)
-            kept = sum(film.length(a, b) for a, b in pieces)
+            kept = sum(film.stated_length(a, b) for a, b in pieces)
             lost_keyframe += whole - kept
         else:
-            lost_keyframe += film.length(start, begin)
+            lost_keyframe += film.stated_length(start, begin)
             pieces = film.split(begin, end) if film.long_enough(begin, end) else []
             if speech is not None and len(pieces) > 1:
                 pieces = film.split_in_pauses(pieces, speech)
-            kept = sum(film.length(a, b) for a, b in pieces)
-            lost_short += film.length(begin, end) - kept
-        spans += [ClipSpan(int(info.pts[a]), int(info.pts[a]) + film.length(a, b), a, b, shot) for a, b in pieces]
+            kept = sum(film.stated_length(a, b) for a, b in pieces)
+            lost_short += film.stated_length(begin, end) - kept
+        spans += [
+            ClipSpan(int(info.pts[a]), int(info.pts[a]) + film.stated_length(a, b), a, b, shot) for a, b in pieces
+        ]
     seconds = lambda pts: float(pts * info.time_base)  # noqa: E731
     return Plan(
         spans=spans,
@@ -164,13 +167,17 @@ def _shots(frames: int, cuts: Sequence[tuple[int, int]]) -> tuple[list[tuple[int
     return shots, transitions
 
 
+def _without_gaps(info: VideoInfo) -> NDArray[np.int64]:
+    return np.append(info.pts, info.end_pts) - np.append(0, np.cumsum(info.gaps))
+
+
 class _Film:
-    """Lengths and split points of a film, in pts units."""
+    """Split points of a film, chosen in the pts units of `info.exact`."""
 
     def __init__(self, info: VideoInfo, min_s: float, max_s: float) -> None:
         self.info = info
-        self.edges = np.append(info.pts, info.end_pts) - np.append(0, np.cumsum(info.gaps))  # gaps closed
-        tick = float(info.time_base)
+        self.edges, self._stated_edges = _without_gaps(info.exact), _without_gaps(info)
+        tick = float(info.exact.time_base)
         self.minimum = math.ceil(min_s / tick - 1e-6)
         self.maximum = max(1, math.floor(max_s / tick + 1e-6))
 
@@ -179,6 +186,10 @@ class _Film:
 
     def length(self, start: int, end: int) -> int:
         return self.at(end) - self.at(start)
+
+    def stated_length(self, start: int, end: int) -> int:
+        """Return it in the container's pts units, in which spans and losses are given."""
+        return int(self._stated_edges[end] - self._stated_edges[start])
 
     def long_enough(self, start: int, end: int) -> bool:
         return end > start and self.length(start, end) >= self.minimum

@@ -11,7 +11,7 @@ _RATE_FACTOR = 3  # phones halve their frame rate in the dark
 def failure_of(clip: EncodedClip, frames: FilmFrames, min_s: float, max_s: float) -> ClipFailure | None:
     """Why the clip is unfit, if it is. `frames`: of its source; only those decoded so far tell their size."""
     span, info, sizes = clip.span, frames.info, frames.decoded_sizes
-    seconds = float((span.end_pts - span.start_pts) * info.time_base)
+    seconds = span.seconds(info)
     where = f"{info.path}: the clip at {info.times_s[span.start_frame]:.1f} s"
     if not min_s - _SLACK_S <= seconds <= max_s + _SLACK_S:
         return ClipFailure(span, "bad_duration", f"{where} lasts {seconds:.2f} s, outside {min_s:g} to {max_s:g} s")

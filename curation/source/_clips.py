@@ -220,7 +220,8 @@ class SharedFrameScorers:
                 raise broken
             if self.need_frames:
                 used, small = frames.small(grid)
-                clip.small = small, (used - start_pts) * float(info.time_base)
+                exact = info.exact.pts[np.searchsorted(info.pts, [start_pts, *used])]
+                clip.small = small, (exact[1:] - exact[0]) * float(info.exact.time_base)
             clip.source["min_s"] = self._settings.min_s
             for runner in self._before_crop:
                 runner.run([clip])

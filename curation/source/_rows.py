@@ -101,10 +101,12 @@ class _Made:
     scans: list[str] = field(default_factory=list)
     failures: list[ClipFailure] = field(default_factory=list)
     seconds: dict[str, float] = field(default_factory=dict)
+    rounding_s: float = 0.0  # by which the clips last longer than the container's times say
 
     def add(self, row: dict[str, Any]) -> None:
         self.clips += 1
         self.kept_pts += row["end_pts"] - row["start_pts"]
+        self.rounding_s += row["duration_s"] - (row["end_pts"] - row["start_pts"]) * row["time_base"]
         self.scans = sorted({*self.scans, row["scan"]})
 
 
@@ -114,6 +116,7 @@ def _outcome(
     """The columns that say what has become of a source. `note`: (reason, message) unless clips were lost."""
     clips, kept_pts = sum(each.clips for each in made), sum(each.kept_pts for each in made)
     failures = [failure for each in made for failure in each.failures]
+    rounding_s = round(sum(each.rounding_s for each in made), 9)  # the same in any order
     status, (reason, message) = "ok", note
     if failures:
         reason, message = failures[0].reason, f"{len(failures)} clips lost: {failures[0].message}"
@@ -127,9 +130,9 @@ def _outcome(
         "status": status,
         "reason": notes[0][0] if notes else None,
         "message": "; ".join(str(message) for _, message in notes) or None,
-        "duration_s": planned.seconds_in,
+        "duration_s": planned.seconds_in + rounding_s,
         "clips": clips,
-        "kept_s": float(kept_pts * info.time_base),
+        "kept_s": float(kept_pts * info.time_base) + rounding_s,
         "lost_transition_s": planned.lost_transition_s,
         "lost_short_s": planned.lost_short_s,
         "lost_keyframe_s": planned.lost_keyframe_s,
@@ -139,16 +142,15 @@ def _outcome(
 
 def _clip_row(uri: str, info: VideoInfo, source: str, mode: Mode, clip: EncodedClip) -> dict[str, Any]:
     span = clip.span
-    base = float(info.time_base)
     return {
         "clip_id": clip_id(source, span.start_pts, span.end_pts, mode),
         "source_id": source,
         "source_uri": uri,
         "start_pts": span.start_pts,
         "end_pts": span.end_pts,
-        "time_base": base,
-        "start_s": (span.start_pts - int(info.pts[0])) * base,
-        "duration_s": (span.end_pts - span.start_pts) * base,
+        "time_base": float(info.time_base),
+        "start_s": float(info.times_s[span.start_frame]),
+        "duration_s": span.seconds(info),
         "start_frame": span.start_frame,
         "frames": clip.frames,
         "rate_fps": clip.rate_fps,

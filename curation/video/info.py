@@ -13,6 +13,7 @@ from av.video.format import VideoFormat
 from curation.video._format import Format
 from curation.video.color import Color
 from curation.video.crop import Margins
+from curation.video.frame_rate import FrameTimes, exact_times
 from curation.video.telecine import Field
 from curation.video.timeline import is_gap, usual_step
 
@@ -82,19 +83,32 @@ class VideoInfo:
     crop: Margins | None = None  # what the container hides of each decoded frame
     projection: str | None = None  # of 360° video and the like, where a tag states one
     notes: tuple[Note, ...] = ()  # on the choice of audio and on the crop
+    exact_rate: Fraction | None = None  # that `pts` keep to but for their rounding: see frame_rate.py
 
     @property
     def frames(self) -> int:
         return len(self.pts)
 
+    @property
+    def exact(self) -> "VideoInfo":
+        """The same frames without the container's rounding. Its pts measure time, but name no packet and no clip."""
+        return self._exact or self
+
+    @cached_property
+    def _exact(self) -> "VideoInfo | None":
+        if self.exact_rate is None:
+            return None
+        edges, time_base = exact_times(FrameTimes(np.append(self.pts, self.end_pts), self.time_base), self.exact_rate)
+        return replace(self, pts=edges[:-1], end_pts=int(edges[-1]), time_base=time_base, exact_rate=None)
+
     @cached_property
     def times_s(self) -> np.ndarray:
         """Display time of each frame in seconds from the first frame (float64)."""
-        return (self.pts - self.pts[0]) * float(self.time_base)
+        return (self.exact.pts - self.exact.pts[0]) * float(self.exact.time_base)
 
     @property
     def duration_s(self) -> float:
-        return float((self.end_pts - int(self.pts[0])) * self.time_base)
+        return float((self.exact.end_pts - int(self.exact.pts[0])) * self.exact.time_base)
 
     @cached_property
     def gaps(self) -> np.ndarray:
@@ -176,7 +190,7 @@ class VideoInfo:
         """Whether frame durations differ by more than the rounding of the time base."""
         if self.frames < 3:
             return False
-        steps = np.diff(self.pts)
+        steps = np.diff(self.exact.pts)
         return bool(steps.max() - steps.min() > max(1.0, 0.02 * float(np.median(steps))))
 
 

@@ -30,6 +30,7 @@ from curation.video._opening import film_streams as film_streams
 from curation.video._opening import open_video as open_video
 from curation.video.color import Color
 from curation.video.crop import usable_crop, with_left_margin
+from curation.video.frame_rate import FrameTimes, find_rate
 from curation.video.info import AudioInfo as AudioInfo
 from curation.video.info import Note, _in_format
 from curation.video.info import VideoInfo as VideoInfo
@@ -44,6 +45,7 @@ _UNTIMED_SHARE = 0.1  # of frames without a time, which are left out: more are n
 _KEPT_BYTES = 64 << 20  # files up to this size are kept in memory while they are worked on
 _VP8_SHOWN = 0x10  # of a packet's first byte (RFC 6386, 9.1): else it is only there to predict others from
 _REORDERED = 8  # frames by which a damaged packet may be shown from the gap that it is stored beside
+_SAME_RATE = 0.005  # a header's rate that is so near to the exact one is only rounded
 _ENTRIES = 3  # key frames tried for the film's rotation: the first may be damaged
 
 
@@ -84,7 +86,7 @@ def probe(path: str | Path, *, audio_track: int | str = "auto", stored: bool = F
     Args:
         audio_track: `auto`, a track's number from 1, or a language code.
         stored: the file is a dataset's clip, and is taken as it is. An older one may have its source's crop tag, which
-            the sizes and rectangles in its row do not allow for.
+            the sizes and rectangles in its row do not allow for, or its source's rounded times.
 
     Raises:
         CannotDecode: see `open_video`; also when it is encrypted, no packet carries a usable timestamp, the size is
@@ -202,8 +204,15 @@ def _indexed(path: str | Path, times: np.ndarray | None, audio_track: int | str 
         if references and references.optional and not is_b[info.anchors].any() and not info.recovery_points:
             info = replace(info, b_frames_optional=True, references_kept=references.kept)
         if audio_track is not None:
-            info = _as_played(info, container, stream, first, audio_track)
+            info = _with_exact_rate(_as_played(info, container, stream, first, audio_track))
         return info, scan.order
+
+
+def _with_exact_rate(info: VideoInfo) -> VideoInfo:
+    rate = find_rate(FrameTimes(np.append(info.pts, info.end_pts), info.time_base), info.nominal_rate)
+    if rate and abs(info.nominal_rate / rate - 1) < _SAME_RATE:
+        return replace(info, exact_rate=rate, nominal_rate=rate)
+    return replace(info, exact_rate=rate)
 
 
 def _as_played(

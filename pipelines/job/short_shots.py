@@ -34,7 +34,7 @@ from pipelines.job.status.live import Progress
 from pipelines.spec import Spec
 from pipelines.store.commit import TIMINGS, Committer, compact
 
-_ROUNDING_S = 1e-6
+_ROUNDING_S, _CONTAINER_ROUNDING_S = 1e-6, 2e-3
 _LOSSES = ("lost_short_s", "lost_transition_s", "lost_keyframe_s", "lost_error_s")
 """Where added seconds were counted so far, the most likely first. An earlier release may have found other cuts."""
 
@@ -95,7 +95,7 @@ class ShortShots:
     def _lacking(self, columns: list[str]) -> Iterator[pa.Table]:
         """Yield the rows of the videos that may have a shot to add, a file at a time."""
         min_s = self._spec.clips.min
-        has_enough = (pc.field("lost_short_s") >= min_s - _ROUNDING_S) & (pc.field("lost_short_s") > 0)
+        has_enough = (pc.field("lost_short_s") >= min_s - _CONTAINER_ROUNDING_S) & (pc.field("lost_short_s") > 0)
         had_higher = pc.field(MIN_CLIP).is_null() | (pc.field(MIN_CLIP) > min_s)
         for table in self._dataset.source_parts(list({*columns, "status", "lost_short_s", MIN_CLIP})):
             if len(rows := table.filter((pc.field("status") == "ok") & has_enough & had_higher)):
@@ -147,6 +147,7 @@ def _added(video: _Video, reported: Row) -> Row:
         left_s = max(0.0, row[name] - gained_s)
         gained_s -= row[name] - left_s
         row[name] = left_s if left_s > _ROUNDING_S else 0.0
+    row["duration_s"] += gained_s if gained_s > _ROUNDING_S else 0.0  # the losses had the container's rounding
     if row["reason"] == "no_clips" and row["clips"]:
         is_note = reported["reason"] != "no_clips"
         row |= {name: reported[name] if is_note else None for name in ("reason", "message")}

@@ -104,7 +104,10 @@ def prove_all(
 
 def _proven(clip: Clip, got: Shown, info: VideoInfo, film: dict[int, np.ndarray], least_db: float) -> int:
     wanted = info.pts[clip.span.start_frame : clip.span.end_frame].tolist()
-    assert got.times == [(at - clip.span.start_pts) * info.time_base for at in wanted]
+    exact = info.exact.pts[clip.span.start_frame : clip.span.end_frame].tolist()
+    assert got.times == [(at - exact[0]) * info.exact.time_base for at in exact]
+    for time, at in zip(got.times, wanted, strict=True):
+        assert abs(time - (at - clip.span.start_pts) * info.time_base) <= 0.001
     assert clip.frames == len(wanted)
     equal = 0
     for number, at in enumerate(wanted):

@@ -35,7 +35,7 @@ def test_every_clip_shows_exactly_its_frames(made: Made, name: str, tmp_path: Pa
             assert isinstance(clip, Clip), clip
             _assert_container(clip, info)
             _assert_sound(clip, info, sound_end_s)
-        seconds = sum(float((each.end_pts - each.start_pts) * info.time_base) for each in planned.spans)
+        seconds = sum(each.seconds(info) for each in planned.spans)
         copied = sum(each.copied_s for each in clips if isinstance(each, Clip))
         if mode == "exact":
             assert copied == 0
@@ -59,7 +59,7 @@ def _assert_container(clip: Clip, info: VideoInfo) -> None:
     with av.open(io.BytesIO(clip.data)) as container:
         video = container.streams.video[0]
         assert video.start_time == 0
-        assert video.duration * video.time_base == (clip.span.end_pts - clip.span.start_pts) * info.time_base
+        assert float(video.duration * video.time_base) == pytest.approx(clip.span.seconds(info), abs=1e-9)
         assert (video.sample_aspect_ratio or 1) == info.sample_aspect_ratio
         assert round(-next(container.decode(video)).rotation) % 360 == info.rotation
     assert (clip.width, clip.height) == info.display_size

@@ -44,7 +44,7 @@ def test_a_frame_that_lasts_longer_than_mp4_counts_fails_by_name(tmp_path: Path)
     parts = [tmp_path / "first.ts", tmp_path / "second.ts"]
     make_film(parts[0], [Shot("bunny", 30)], size=SIZE)
     command = ["ffmpeg", "-v", "error", "-i", str(parts[0]), "-c", "copy"]
-    subprocess.run([*command, "-output_ts_offset", "43200", str(parts[1])], check=True)
+    subprocess.run([*command, "-output_ts_offset", "43200.01", str(parts[1])], check=True)
     path = tmp_path / "joined.ts"
     path.write_bytes(b"".join(part.read_bytes() for part in parts))
     info = probe(path)
