@@ -106,6 +106,8 @@ def guarded(change: Callable[[], _Result], what: str) -> _Result:
     try:
         return retry(checked_change, what)
     except attempts.Revoked:
+        if _attempt and _read_record(_attempt.output).number < _attempt.number:
+            raise FileNotFoundError(f"{what}: this rank does not see the run's output; share that folder") from None
         raise Replaced(f"{what}: {_REPLACED}") from None
 
 
