@@ -14,11 +14,13 @@ _STILL_VALID = {
     "continuity@3": "continuity@4",
     "picture_area@1": "picture_area@3",
     "picture_area@2": "picture_area@3",
-    "crop_area@5+979224b2+2c336996": "crop_area@10+979224b2+ada48d64",
-    "crop_area@6+979224b2+2c336996": "crop_area@10+979224b2+ada48d64",
-    "crop_area@7+979224b2+ada48d64": "crop_area@10+979224b2+ada48d64",
-    "crop_area@8+979224b2+ada48d64": "crop_area@10+979224b2+ada48d64",
-    "crop_area@9+979224b2+ada48d64": "crop_area@10+979224b2+ada48d64",
+    "crop_area@5+979224b2+2c336996": "crop_area@11+979224b2+ada48d64",
+    "crop_area@6+979224b2+2c336996": "crop_area@11+979224b2+ada48d64",
+    "crop_area@7+979224b2+ada48d64": "crop_area@11+979224b2+ada48d64",
+    "crop_area@8+979224b2+ada48d64": "crop_area@11+979224b2+ada48d64",
+    "crop_area@9+979224b2+ada48d64": "crop_area@11+979224b2+ada48d64",
+    "crop_area@10+979224b2+ada48d64": "crop_area@11+979224b2+ada48d64",
+    "shared_jitter": "shared_jitter@2",
 }
 """Versions that a release stored, and today's that they count as, since each value has the same meaning.
 Measuring them again would change verdicts unasked."""

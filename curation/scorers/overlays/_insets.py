@@ -25,6 +25,8 @@ _SUSPECTED_SQUARE = 0.5  # where the network leans towards an inset too
 _CHANCE = 0.7  # of the mean of all circles is taken off, since in a static texture some circle has seams all around
 _BEYOND_PX = 16  # an inset's sides end at its corner, and those of shelves and tiles go on
 _CHANGE_LEVELS, _CHANGED = 20, 0.1  # at least this fraction of an inset changes by so much
+_SIDE_PX, _WHOLE_SIDE = 48, 0.75  # the insets of the network's training list have sides with at least 0.85
+_DIVIDER = 0.6  # of a row or column; their split screens have at least 0.74
 _ANGLES = np.linspace(0, 2 * np.pi, 48, endpoint=False)  # times `_FRAMES`, they fit into a byte
 
 
@@ -41,6 +43,26 @@ def corner_inset(frames: Luma, picture: Box, *, is_suspected: bool = False) -> B
         if seams > least * len(frames) and (np.ptp(box.of(frames), axis=0) > _CHANGE_LEVELS).mean() > _CHANGED:
             return box.moved(picture.left, picture.top)
     return None
+
+
+def has_straight_outline(frames: Luma) -> bool:
+    """Return whether the frames have the level and upright sides of a window, or the line of a split screen.
+
+    A screen in the scene is tilted or in perspective, or moves with the camera.
+    """
+    frames = evenly(frames, _FRAMES)
+    both = _exact_edges(frames), _exact_edges(frames.mT)
+    if any(edges.mean(axis=1).max(initial=0) > _DIVIDER for edges in both):
+        return True
+    sides = (cv2.blur(edges, (_SIDE_PX, 1), borderType=cv2.BORDER_CONSTANT) for edges in both if edges.size)
+    return all(side.max() > _WHOLE_SIDE for side in sides)
+
+
+def _exact_edges(frames: Luma) -> NDArray[np.float32]:
+    """Return for each pixel in what fraction of the frames a level edge is steepest in its row."""
+    steps = np.abs(np.diff(frames.astype(np.int16), axis=1))
+    is_steepest = steps[:, 1:-1] >= np.maximum(steps[:, :-2], steps[:, 2:])
+    return np.asarray((is_steepest & (steps[:, 1:-1] > _SEAM_LEVELS)).mean(axis=0, dtype=np.float32))
 
 
 def _seams(frames: Luma) -> Seams:

@@ -48,6 +48,7 @@ _INSIDE = 0.9  # of a region that is a part of a fixed overlay
 _WIDE = 0.3  # of the width
 _SHARED_LEVELS, _SHARED_FACTOR = 0.8, 8  # a mark's detail exceeds this sum of levels and of the usual detail
 _SHARED_GAIN = 12  # with which the text detector sees a mark of a few levels
+_HIGHEST_MARK = 0.33  # of the height; the outline of a lone object before a fixed camera can pass for a huge letter
 _SEAM_LEVELS, _PLATE_REACH = 4, 0.2  # the reach is of the height
 _SEAM_PX = 4  # rows over which the edge of a banner is blurred
 _FINE = 4  # masks are enlarged so many times, to find edges inside their cells
@@ -55,11 +56,17 @@ _FINE = 4  # masks are enlarged so many times, to find edges inside their cells
 
 @dataclass(frozen=True)
 class Region:
-    """A possible overlay. `shown`: in which of the frames it may be there."""
+    """A possible overlay.
+
+    Attributes:
+        shown: in which of the frames it may be there.
+        clearest: the frame that shows it best; None if it was found in many frames together.
+    """
 
     box: Box
     cues: dict[str, float]
     shown: NDArray[np.bool_]
+    clearest: int | None = None
 
     @property
     def probability(self) -> float:
@@ -123,7 +130,8 @@ def find_regions(
             cues["text_in_other_shots"] = is_in_other_shots(whole, frame, source_frames, picture, read_here)
         is_faint = peaks.max() < _OUTLINE or cues["shared_mark"]
         shown = np.ones(len(frames), bool) if is_faint else _shown(whole.of(frames), peaks)
-        regions.append(Region(_with_plate(whole, frame, picture) if lines else whole, cues, shown))
+        clearest = None if is_faint or cues["faint_line"] else int(peaks.argmax())
+        regions.append(Region(_with_plate(whole, frame, picture) if lines else whole, cues, shown, clearest))
     return regions
 
 
@@ -197,7 +205,8 @@ def _shared_marks(
             marks.append((box, peaks))
         elif not _touches(box, (mark for mark, _ in marks)) and _is_lone(shared, [box.grown(*_AROUND_PX)], picture):
             enhanced = cv2.convertScaleAbs(shared, alpha=_SHARED_GAIN, beta=128).astype(np.uint8)
-            marks += [(line, peaks) for line in _lines(enhanced, box, picture, find_text)]
+            lines = _lines(enhanced, box, picture, find_text)
+            marks += [(line, peaks) for line in lines if line.height < _HIGHEST_MARK * picture.height]
     return marks
 
 

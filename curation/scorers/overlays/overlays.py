@@ -15,12 +15,13 @@ from curation.scorers.flaws.ranges import Flaw
 from curation.scorers.overlays._changing_text import ChangingText
 from curation.scorers.overlays._crop import best_rectangle, main_faces
 from curation.scorers.overlays._face_network import Face, FaceNetwork
-from curation.scorers.overlays._insets import corner_inset
+from curation.scorers.overlays._insets import corner_inset, has_straight_outline
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._phone import CONTROLS, floating_button, home_bar
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Overlay, Timeline, best_repair
+from curation.scorers.overlays._scene_motion import SceneMotion
 from curation.scorers.overlays._searched import AllFrames, searched_frames
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.agencies import agency_mark
@@ -114,6 +115,9 @@ class OverlaySearch:
         shared = source.shared if source else None
         others, fixed = (source.frames, self._fixed_in(source)) if source else (None, [])
         seen, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
+        motion = SceneMotion(frames, timeline.numbers, clip.run) if clip else None
+        if motion:
+            regions = motion.without_scenery(regions, np.arange(len(frames)))
         found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
         found += [each._replace(box=each.box.within(picture)) for each in known if each.box.within(picture).area]
         in_corner = corner_inset(frames, picture, is_suspected=_kinds(seen.kinds)["inset"] > _SUSPECTED_INSET)
@@ -148,13 +152,18 @@ class OverlaySearch:
             checked, regions = self.look(frames[is_kept], shared, repair.rectangle, numbers)
             inset = _kinds(checked.kinds)["inset"]  # the crop may have removed it
             regions = [each for each in regions if each.box.area < _LARGEST_AGAIN * repair.rectangle.area]
+            if motion:
+                regions = motion.without_scenery(regions, np.flatnonzero(is_kept)[numbers])
             found += (again := [_overlay(each, picture, (timeline.whole,)) for each in regions])
             if all(each.probability < LIKELY for each in again):
                 break
 
         kinds = _kinds(seen.kinds[is_kept] if is_kept.any() else seen.kinds)
         kinds["inset"] = kinds["inset"] if inset is None else inset
-        if is_on_black(picture.of(frames[is_kept] if is_kept.any() else frames)):
+        shown = picture.of(frames[is_kept] if is_kept.any() else frames)
+        if kinds["inset"] > _SUSPECTED_INSET and not in_corner and not has_straight_outline(shown):
+            kinds["inset"] = _SUSPECTED_INSET
+        if is_on_black(shown):
             kinds["title_card"] = max(kinds["title_card"], _MATCHED)
         rectangle, kept = repair
         return Findings(

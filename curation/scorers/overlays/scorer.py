@@ -75,7 +75,7 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 10
+    version = 11
     columns = (
         Column(
             "crop_area",

@@ -19,6 +19,8 @@ _MOST_ENLARGED = 1.7  # at 2, crisp renderings of 128 px count as blurred; at 1.
 _SHAKE_S = 6.0  # from the middle of a clip
 _STILL_AGREEMENT = 0.5  # in a still image, most corners move together
 _STEADY = 0.3  # percent of the frame; less is not examined further
+_FAST_PAN = 50.0  # percent of the frame in a second; the shaky tuning clips above the limit of `clean` have up to 41
+_PAN_S = 0.4  # over which a pan keeps its direction, and shake does not
 
 
 def sharpness(frames: Luma, own_scale: float = 1.0) -> float:
@@ -66,24 +68,30 @@ def slideshow(frames: Luma) -> float:
 
 
 def shake(frames: Luma, rate_fps: float) -> float:
-    """Median distance of the camera from its smoothed path, in percent of the frame. Frames must not repeat."""
+    """Median distance of the camera from its smoothed path, in percent of the frame. Frames must not repeat.
+
+    A camera that follows fast action is never even, so in a fast pan the distance counts relative to its speed.
+    """
     step = max(1, round(rate_fps / 15))
     count = round(_SHAKE_S * rate_fps)
     first = max(0, (len(frames) - count) // 2)
     frames, fps = frames[first : first + count : step], rate_fps / step
-    whole = float(np.median(np.linalg.norm(_jitter(frames, fps), axis=1)))
+    shifts = _shifts(frames)
+    whole = float(np.median(np.linalg.norm(_jitter(shifts, fps), axis=1)))
     if whole < _STEADY:
         return whole
     # A dancer before a plain wall looks like shake. But only the camera moves opposite sides of the frame together.
     shared = 0.0
     for axis, scale in ((2, (1 / 3, 1)), (1, (1, 1 / 3))):
-        one, other = (_jitter(side, fps) * scale for side in np.array_split(frames, 3, axis)[::2])
+        one, other = (_jitter(_shifts(side), fps) * scale for side in np.array_split(frames, 3, axis)[::2])
         shared = max(shared, float(np.median((one * other).sum(axis=1))))
-    return min(whole, max(_STEADY, math.sqrt(shared)))
+    pan = cv2.GaussianBlur(shifts, (1, 0), sigmaX=1, sigmaY=_PAN_S * fps)
+    pan_speed = fps * float(np.median(np.linalg.norm(pan, axis=1)))
+    return max(_STEADY, min(whole, math.sqrt(shared)) / max(1, pan_speed / _FAST_PAN))
 
 
-def _jitter(frames: Luma, fps: float) -> NDArray[np.float64]:
-    """(N - 1, 2) offsets of the image from its smoothed path, in percent of its width and height."""
+def _shifts(frames: Luma) -> NDArray[np.float64]:
+    """Return the (N - 1, 2) moves of the image from frame to frame, in percent of its width and height."""
     window = cv2.createHanningWindow((64, 64), cv2.CV_32F)
     squares = [cv2.resize(frame, (64, 64)).astype(np.float32) for frame in frames]
     found = [cv2.phaseCorrelate(a, b) for a, b in itertools.pairwise((s - s.mean()) * window for s in squares)]
@@ -92,9 +100,14 @@ def _jitter(frames: Luma, fps: float) -> NDArray[np.float64]:
         return np.zeros((max(1, len(found)), 2))
     shifts = np.array([shift for shift, _ in found])[sure]
     speed = np.column_stack([np.interp(np.arange(len(found)), sure, axis) for axis in shifts.T])
-    jitter = (speed - cv2.GaussianBlur(speed, (1, 0), sigmaX=1, sigmaY=0.15 * fps)).cumsum(axis=0)
+    return speed / 64 * 100
+
+
+def _jitter(shifts: NDArray[np.float64], fps: float) -> NDArray[np.float64]:
+    """Return the offsets of the image from its smoothed path."""
+    jitter = (shifts - cv2.GaussianBlur(shifts, (1, 0), sigmaX=1, sigmaY=0.15 * fps)).cumsum(axis=0)
     jitter -= cv2.GaussianBlur(jitter, (1, 0), sigmaX=1, sigmaY=0.15 * fps)
-    return np.asarray(jitter / 64 * 100)
+    return np.asarray(jitter)
 
 
 def _histogram(image: Luma, mask: Luma | None = None) -> NDArray[np.float32]:

@@ -9,7 +9,7 @@ from curation.scorers.base import Revised
 from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SOURCE, ClipInput
 
-_MODELS = {"split_screen": "exact_seam", "shake": "shared_jitter"}
+_MODELS = {"split_screen": "exact_seam", "shake": "shared_jitter@2"}
 _MODELS |= dict.fromkeys(("repeated_frames", "stutter", "true_fps"), "regular_repeats")
 
 

@@ -1,15 +1,18 @@
 """An inset in a corner and a logo on black are found, and an object before a fixed camera is no overlay."""
 
+from dataclasses import replace
+
 import cv2
 import numpy as np
 import pytest
 
-from curation.scorers.overlays._insets import corner_inset
+from curation.scorers.overlays._insets import corner_inset, has_straight_outline
 from curation.scorers.overlays._planes import shared_edges
-from curation.scorers.overlays._regions import find_regions
+from curation.scorers.overlays._regions import Region, find_regions
+from curation.scorers.overlays._scene_motion import SceneMotion
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.overlays import is_on_black
-from tests.curation.scorers.test_overlays import FRAME, findings, is_kept
+from tests.curation.scorers.test_overlays import FRAME, findings, is_kept, write
 from tests.curation.scorers.test_quality import SHOTS, luma, warped
 
 
@@ -88,3 +91,39 @@ def test_before_a_fixed_camera_only_what_the_network_is_sure_of_counts(is_fixed,
     for shared in (None, shared_edges(frames)):
         found = find_regions(masks, frames, shared, FRAME, lambda image: [], None)
         assert sum(region.box.within(label).area > 0 for region in found) == regions
+
+
+@pytest.mark.parametrize(
+    ("scene_px", "text_px", "is_scenery"),
+    [(2, 2, True), (2, 0, False), (0, 2, False), (2, -2, False)],
+    ids=["a sign in a pan", "a brief title in a pan", "a ticker", "a ticker in a pan"],
+)
+def test_only_text_that_moves_with_its_surroundings_is_scenery(scene_px, text_px, is_scenery):
+    scene = luma(*SHOTS[0])[0]
+    frames = np.stack([np.roll(scene, scene_px * number, axis=1) for number in range(49)])
+    for number in range(6, 30):
+        write(frames[number : number + 1], "OPEN DAILY", 200 + text_px * (number - 12), 150)
+    run = np.stack([cv2.resize(frame, (128, 72), interpolation=cv2.INTER_AREA) for frame in frames])
+    motion = SceneMotion(frames[::12], np.arange(0, 49, 12), run)
+    doubtful = Region(Box(196, 132, 312, 156), {"text": 1}, np.ones(5, bool), clearest=1)
+    sure = replace(doubtful, cues={"text": 1, "peak": 8})
+    assert len(motion.without_scenery([doubtful], np.arange(5))) == (0 if is_scenery else 1)
+    assert len(motion.without_scenery([sure], np.arange(5))) == 1
+
+
+def test_a_tilted_screen_lacks_the_outline_of_an_inset_or_a_split_screen():
+    window = with_inset(Box(200, 80, 340, 170), is_round=False)
+    assert has_straight_outline(window)
+    assert has_straight_outline(with_inset(Box(0, 0, 256, 288), is_round=False))
+    tilt = cv2.getRotationMatrix2D((256, 144), 6, 1.2)
+    assert not has_straight_outline(np.stack([cv2.warpAffine(frame, tilt, (512, 288)) for frame in window]))
+
+
+@pytest.mark.parametrize(("radius", "is_mark"), [(25, True), (90, False)])
+def test_the_rim_of_a_cup_is_too_large_for_a_letter(radius, is_mark):
+    def as_one_letter(image):
+        return [cv2.findNonZero(cv2.Canny(image, 50, 100))]
+
+    frames = cv2.circle(np.full((288, 512), 180, np.uint8), (256, 144), radius, 90, 3)[None].repeat(6, axis=0)
+    found = find_regions(np.zeros((6, 36, 64), np.float32), frames, shared_edges(frames), FRAME, as_one_letter, None)
+    assert any(region.probability > 0.6 for region in found) == is_mark

@@ -10,6 +10,8 @@ import pytest
 from curation.decisions import presets
 from curation.scorers.overlays.bars import split_screen
 from curation.scorers.quality import _measures as quality
+from curation.scorers.quality.scorer import Quality
+from curation.weights.versions import full_version
 from tests.media.packaged import rgb
 
 RULES = presets.read("clean")["rules"]
@@ -86,6 +88,19 @@ def test_jitter_is_shake_and_a_pan_is_not(shot: tuple[str, int]) -> None:
     assert max(steady, pan) < slight < strong
     assert passes("shake", pan)
     assert not passes("shake", strong)
+
+
+@pytest.mark.parametrize(("pan_px", "is_kept"), [(0, False), (5, True)])
+def test_a_fast_pan_may_be_less_even_than_a_camera_at_rest(pan_px: int, is_kept: bool) -> None:
+    scene = cv2.GaussianBlur(np.random.default_rng(0).integers(0, 256, (72, 600), np.uint8), (0, 0), 1)
+    lefts = np.rint(10 + pan_px * np.arange(90) + 2.6 * np.sin(0.7 * np.arange(90))).astype(int)
+    frames = np.stack([scene[:, left : left + 128] for left in lefts])
+    assert passes("shake", quality.shake(frames, 20)) == is_kept
+
+
+def test_the_shake_that_0_9_stored_is_not_outdated() -> None:
+    (column,) = (each for each in Quality.columns if each.name == "shake")
+    assert full_version("shared_jitter") == Quality().model(column)
 
 
 def test_a_dancer_before_a_fixed_camera_is_no_shake() -> None:
