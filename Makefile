@@ -9,6 +9,7 @@
 #   make sequences     the same for the state machine that changes datasets
 #   make test-long     those, the extended tests, a two-node cluster whose processes are killed, other people's
 #                      trainers, and large models from the Hugging Face hub; each of LONG_GROUPS is a target too
+#   make test-gpu      models, a job and training on this machine's GPUs, with a report (test-results/gpu.txt)
 #   make coverage      the lines and branches that no test of CI reaches (test-results/coverage/)
 #   make format        apply the code style
 #   TORCH=cuda make …  set up with the CUDA build of torch instead of the CPU build
@@ -16,7 +17,7 @@
 # The system's build of the same version, where there is one: those that pyenv compiles import a quarter slower.
 PYTHON ?= $(shell system=$$(python3 -c 'import sys; print("/usr/bin/python%d.%d" % sys.version_info[:2])'); \
 	$$system -c 'import ensurepip' 2>/dev/null && echo $$system || echo python3)
-TORCH ?= cpu
+TORCH ?= $(if $(filter test-gpu,$(MAKECMDGOALS)),cuda,cpu)
 GROUP := slow
 COVERED := quick,slow,extended
 LONG_GROUPS := long-benchmarks long-walk-throughs long-trainers long-models long-training long-jobs long-datasets
@@ -54,7 +55,7 @@ AZURITE_VERSION := 3.35.0
 AZURITE := .venv/azurite-$(AZURITE_VERSION)/node_modules/.bin/azurite-blob
 ACTIONLINT := .venv/actionlint/bin/actionlint
 
-.PHONY: demo test test-groups test-install test-long $(LONG_GROUPS) properties sequences coverage system models lint lint-workflow types tests fast format setup clean
+.PHONY: demo test test-groups test-install test-gpu test-long $(LONG_GROUPS) properties sequences coverage system models lint lint-workflow types tests fast format setup clean
 
 setup: $(READY) ; @:
 
@@ -125,6 +126,12 @@ fast: setup system models
 
 test-install: setup system models
 	@$(TESTING) $(if $(FIND),UV_FIND_LINKS=$(FIND)) $(BIN)/python -m tests.deploy.fresh_install $(VERSIONS)
+
+# The check comes first, since setting up for CUDA downloads gigabytes.
+test-gpu:
+	@nvidia-smi -L 2>/dev/null || { echo "No GPU was found, so nothing was tested: make test-gpu needs one that nvidia-smi lists." >&2; exit 2; }
+	@$(MAKE) --no-print-directory TORCH=$(TORCH) setup models
+	@$(TESTING) $(BIN)/python -m tests.on_gpu
 
 test-long:
 	@$(MAKE) --no-print-directory --keep-going -j 1 GROUP=extended test-groups $(LONG_GROUPS) properties sequences
