@@ -196,8 +196,9 @@ def curate_anew(dataset, videos):
         *(long("gpfs", command) for command in (remove_a_video, decide_and_prune, curate_anew)),
     ],
 )
-def test_a_replaced_command_leaves_a_whole_dataset(root, made, command):
-    for number in count():
+def test_a_replaced_command_leaves_a_whole_dataset(root, made, command, request):
+    """The long ones make hundreds of calls, of the kinds that are tested above, so a sample must do."""
+    for number in count(2, 23) if request.node.get_closest_marker("long") else count():
         dataset = Dataset(f"{root}/{number}")
         storage = dataset.storage
         for path in made.glob("data/job.yaml" if command is curate_anew else "data/**/*.*"):
