@@ -3,8 +3,8 @@
     python -m tests.benchmarks.single_shots FOLDER WORK [--part tuning] [--checkout OTHER]
 
 FOLDER holds the videos of single_shots.json, under any names. Each is one real shot without bars or overlays
-(model-labelled from contact sheets), so every finding is a mistake. Within each kind, a third of the videos went by hash
-into the part `test` before the product saw it. Choose nothing by that part.
+(model-labelled from contact sheets), so every finding is a mistake. Within each kind, a third of the videos went
+by hash into the part `test` before the product saw it. Choose nothing by that part.
 
 A video is split if a cut divides it or costs it more than 0.25 s; being longer than `clips.max` does not count.
 A crop counts from 2 % of the frame.
