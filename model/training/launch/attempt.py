@@ -195,6 +195,8 @@ class Attempt:
         announce = self.stop.before_exit
         if announce is None or not self.stop.is_asked() or self._stop_within_s is None:
             return
+        if self.watch.first_cause:  # torchrun signals the other ranks after a failure, which must count as one
+            return
         _briefly(lambda: self._finish("stopped", self.stop.reason))
         _briefly(lambda: announce("stopped while starting, with nothing to save; run again to resume"))
         _briefly(self.watch.leave)

@@ -1,6 +1,6 @@
 """Training in bfloat16 with the real compiler, on the CPU or, in `make test-gpu`, on GPUs.
 
-The network has one level, with every kind of block. All runs have one shape, so only the first one builds kernels.
+The network has one level, with every kind of block. All runs have one shape, so they can share kernels.
 It reads text: for one clip with a single token in bfloat16, torch 2.13 writes C++ that does not compile.
 """
 

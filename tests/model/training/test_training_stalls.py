@@ -44,7 +44,10 @@ def train_with_a_network_error(config, environment, log):
 def test_a_network_error_is_printed_and_recorded_and_its_consequences_are_not(tmp_path, shards, monkeypatch):
     monkeypatch.setattr(training_runs, "train", train_with_a_network_error)
     config = write_config(tmp_path / "run.yaml", tmp_path / "run", shards)
-    assert finish(start(config, 3, tmp_path / "log")) == [75] * 3
+    processes = start(config, 3, tmp_path / "log")
+    finish(processes[1:2])
+    processes[0].terminate()  # as torchrun does
+    assert finish(processes) == [75] * 3
     assert REASON in (tmp_path / "log.1.log").read_text()
     assert "has lost contact" not in (tmp_path / "log.2.log").read_text()
     cause = json.loads((tmp_path / "run/fault.json").read_text())["cause"]
