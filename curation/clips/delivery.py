@@ -31,7 +31,7 @@ BOX_COLUMNS = (
     *(f"{prefix}_{side}" for prefix in ("crop", "clean") for side in _SIDES),
 )
 """The columns that `boxes` reads, besides `MANUAL_CROP`."""
-SOURCE_BITS, DISTINCT_FRAMES = ENCODING_COLUMNS = ("source_bits_per_pixel", "distinct_frame_mask")
+SOURCE_BITS, DISTINCT_FRAMES = ENCODING_COLUMNS = ("bits_per_pixel_of_source", "distinct_frame_mask")
 """What a job notes for encoding a clip again. The clips of releases before 0.10 have neither."""
 COLUMNS = (
     *BOX_COLUMNS,
