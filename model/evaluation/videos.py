@@ -22,6 +22,7 @@ from model.evaluation.errors import EvaluationError
 _PNG, _FIRST_PNG = re.compile(r"\d{4,}\.png"), re.compile(r"0{4,}\.png")
 SUFFIXES = (".mp4", ".gif", ".webm", ".mkv", ".mov", ".avi", ".m4v")
 _RATE_TOLERANCE = 1.02  # for times that are rounded to milliseconds
+_ROUNDING_S = 0.001  # of Matroska's and WebM's times, which must not choose between two frames that are equally near
 
 
 @dataclass(frozen=True)
@@ -170,18 +171,19 @@ def _at_rate(frames: Iterator[av.VideoFrame], fps: float | None) -> Iterator[av.
         return
     last: av.VideoFrame | None = None
     start, wanted = 0.0, 0
+    slack_s = min(_ROUNDING_S, 0.25 / fps)  # more would repeat frames at the highest rates
     for frame in frames:
         if last is None:
             start = frame.time or 0.0
         else:
             middle = ((last.time or 0.0) + (frame.time or 0.0)) / 2 - start
-            while wanted / fps <= middle:
+            while wanted / fps <= middle + slack_s:
                 yield last
                 wanted += 1
         last = frame
     if last is not None:
         end = (last.time or 0.0) - start + float((last.duration or 0) * (last.time_base or 0)) / 2
-        while wanted / fps <= end:
+        while wanted / fps <= end + slack_s:
             yield last
             wanted += 1
 

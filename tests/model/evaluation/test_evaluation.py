@@ -266,6 +266,15 @@ def test_frames_are_taken_by_time(tmp_path: Path, fps: float | None, expected: l
         first_frames(video, 5, 6.0)
 
 
+@pytest.mark.parametrize(("rate", "fps"), [(30, 12), (30, 24), (15, 6)])
+def test_the_container_does_not_choose_between_equally_near_frames(tmp_path: Path, rate: int, fps: float) -> None:
+    frames = moving_square(0, 40, dx=1.0)
+    (tmp_path / "a.mp4").write_bytes(encode(frames, rate=rate))
+    (tmp_path / "b.mkv").write_bytes(encode(frames, rate=rate, form="matroska"))
+    exact, rounded = (first_frames(video, 16, fps).pixels for video in find_videos([str(tmp_path)]))
+    assert np.array_equal(exact, rounded)
+
+
 @pytest.mark.parametrize(("rate", "fps"), [(7, 25), (24, 25), (1, 100)])
 def test_frames_are_not_repeated_to_reach_a_rate(tmp_path: Path, rate: int, fps: float) -> None:
     (tmp_path / "a.mp4").write_bytes(encode(moving_square(0, 16), rate=rate))
