@@ -60,6 +60,7 @@ SMOKE_RUNS = {
     "gpus_simulated --gpus 8 --seconds 60 --videos long": "1 coordinators",
     "grown_dataset SEED grown --clips 300 --uncompared": "300 clips more",
     "growth --sources 100 --clips 2 --clip-bytes 100 --layout append": "ns a pixel",
+    "cut_sweep VIDEOS work --cells fade-12-news --transitions 1": "worst cell",
     "hidden_cuts VIDEOS": "whip",
     "large_decisions GROWN": "report: ",
     "large_tables work --clips 2000 --segments 100 --clusters 64 --shards 20": "the summary of shards",

@@ -7,9 +7,9 @@ stands out from these is a hard cut into fast motion, and keeps its place.
 
 from dataclasses import replace
 
+import cv2
 import numpy as np
 
-from curation.cuts.cascade._hidden import detail
 from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import luma, plain_steps, spreads
 
@@ -22,6 +22,7 @@ _EFFECT_AREA = 0.3  # fraction of the frame that such an effect changes; an anim
 _SHARP_LEVELS = 12.0  # the step of a cut from a blank frame
 _BLANK, _WHOLE = 3.0, 0.75  # contrast of a black frame; fraction of a shot's contrast in a frame that is not faded
 _BLURRED = 0.75  # the most of a shot's detail that a whip or a zoom leaves beside the cut
+_DETAIL_NOISE = 0.2  # grey levels between neighbouring pixels
 _BLENDED = 0.4  # cosine of two consecutive changes, above which the frame between them mixes both shots
 _STANDS_OUT = 1.5  # the step of a hard cut over the largest unsettled one beside it
 _BLENDED_FRAMES = 2  # so few are left out beside any cut
@@ -71,6 +72,14 @@ def _ends_at_once(side: np.ndarray) -> bool:
     return bool(contrasts[:2].min() < _BLANK and is_whole and plain_steps(side[:3]).max() > _SHARP_LEVELS)
 
 
+def _detail(thumbs: np.ndarray) -> np.ndarray:
+    """(N, 2) mean difference of neighbouring pixels across and down. A whip smears the image in one direction only."""
+    light = luma(thumbs)
+    neighbours = (light[:, :, 1:], light[:, :, :-1]), (light[:, 1:], light[:, :-1])
+    differences = (cv2.absdiff(*(each.reshape(len(light), -1) for each in pair)) for pair in neighbours)
+    return np.hstack([cv2.reduce(each, 1, cv2.REDUCE_AVG, dtype=cv2.CV_32F) for each in differences]) + _DETAIL_NOISE
+
+
 def _stands_out(thumbs: np.ndarray, cut: int, around: Transition) -> bool:
     steps, at = plain_steps(thumbs[around.start - 1 : around.end + 1]), cut - around.start
     return bool(steps[at] > _STANDS_OUT * np.delete(steps, at).max())
@@ -90,7 +99,7 @@ def _unsettled(side: np.ndarray, hard: bool, rate_fps: float) -> int:
     area = (np.abs(light[1 + count] - light[1]) > _EFFECT_LEVELS).mean()
     if not hard or (bridged[0] >= _EFFECT * usual + _EFFECT_LEVELS and area >= _EFFECT_AREA):
         return count
-    first, settled = detail(side[[1, 1 + count]])
+    first, settled = _detail(side[[1, 1 + count]])
     if area >= _EFFECT_AREA and (first < _BLURRED * settled).any():
         return count
     into, onward = np.diff(light[:3], axis=0).reshape(2, -1)

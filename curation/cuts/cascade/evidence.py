@@ -10,6 +10,8 @@ import functools
 import cv2
 import numpy as np
 
+from curation.cuts.cascade._block_features import block_features
+from curation.cuts.cascade._tracking import Tracks
 from curation.cuts.pairs import HEIGHT, WIDTH, coarse, colour_bins, halved
 
 REACH = 64  # frames on either side that a row depends on
@@ -22,8 +24,11 @@ _NOISE = 4.0  # squared grey levels that an encoder's noise makes
 _COARSE_LUMA = 144
 
 
-def evidence(thumbs: np.ndarray) -> np.ndarray:
-    """(N, COUNT) float32 for thumbs (N, THUMB_BYTES) of consecutive frames; beyond the ends stands the last one."""
+def evidence(thumbs: np.ndarray, tracks: Tracks | None = None) -> np.ndarray:
+    """(N, COUNT) float32 for thumbs (N, THUMB_BYTES) of consecutive frames; beyond the ends stands the last one.
+
+    `tracks` are those of the thumbs, if the caller has them already.
+    """
     rows = coarse(thumbs) / _LEVELS
     light = rows[:, :_COARSE_LUMA]
     level, contrast = light.mean(1), light.std(1)
@@ -55,6 +60,7 @@ def evidence(thumbs: np.ndarray) -> np.ndarray:
     found += _moved(halved(thumbs))
     pixels = _Shifted(thumbs[:, : WIDTH * HEIGHT], 2)
     found += [_mean_levels(cv2.absdiff(pixels[0], pixels[-k])) for k in (1, 2)]
+    found += block_features(thumbs, tracks or Tracks(thumbs))
     return np.stack(found, 1).astype(np.float32)
 
 

@@ -17,9 +17,9 @@ WEIGHTS = Path(__file__).with_name("judge.npz")
 DILATIONS = (1, 2, 4, 8, 16)
 CONTEXT = REACH + 1 + sum(DILATIONS)  # frames on either side that a judgement depends on
 CLIPPED = 6.0  # standard deviations
-PROPOSED = 0.1  # probability from which on a transition is looked at again
-_MAYBE = 0.6  # of the least probability: from here on a frame belongs to a transition that reaches it elsewhere
-_SHORTEST = 3  # frames of a gradual transition
+PROPOSED = 0.05  # probability from which on a transition is looked at again
+_LONG_FRAMES, _CERTAIN, _INSIDE_LONG = 32, 0.95, 0.8  # the probability falls slowly beyond a long transition
+_MAYBE = 0.3  # of a gradual transition's probability; frames with less divide it from the next one
 
 
 @dataclass(frozen=True)
@@ -51,6 +51,7 @@ class Judge:
     def of(self, rows: np.ndarray) -> np.ndarray:
         """(N, 3) from rows of evidence: shares of in a shot, first frame of a new one, and inside a transition."""
         w = self._weights
+        rows = rows[:, : len(w["mean"])]  # weights from before 0.10 know only the first features
         x = np.clip((rows - w["mean"]) / w["deviation"], -CLIPPED, CLIPPED)
         x = np.maximum(_convolved(x, w["first"], w["first_bias"], 1), 0)
         for k, dilation in enumerate(DILATIONS):
@@ -67,19 +68,31 @@ def transitions(shares: np.ndarray, least: float) -> list[Transition]:
     Where frames look like a gradual transition, a hard cut among them is given too: one of the two is wrong, or both.
     """
     _, hard, gradual = shares.T
+    changing = hard + gradual
     found = []
     around = np.convolve(np.pad(hard, 1), np.ones(3), "valid")  # one cut, which neighbouring frames may share
-    peak = (hard >= np.roll(hard, 1)) & (hard > np.roll(hard, -1)) & (around >= least)
-    for at in np.flatnonzero(peak).tolist():
-        found.append(Transition("hard", at, at, min(1.0, float(around[at]))))
-    changing = hard + gradual
-    edges = np.flatnonzero(np.diff(np.concatenate([[False], changing > _MAYBE * least, [False]]).astype(np.int8)))
-    for first, stop in edges.reshape(-1, 2).tolist():
-        strength = float(gradual[first:stop].max())
-        if strength >= least and stop - first >= _SHORTEST:
-            inside = first + np.flatnonzero(changing[first:stop] >= strength / 2)
-            found.append(Transition("gradual", int(inside[0]), int(inside[-1]) + 1, strength))
+    is_peak = (hard >= np.roll(hard, 1)) & (hard > np.roll(hard, -1)) & (around >= least)
+    for at in np.flatnonzero(is_peak).tolist():
+        # Doubt about the kind is no doubt about the transition, so the likelier kind gets the probability of both.
+        other = gradual[max(0, at - 1) : at + 1].max()
+        probability = around[at] + other if around[at] > other else around[at]
+        found.append(Transition("hard", at, at, min(1.0, float(probability))))
+    strengths = np.where(gradual >= around, changing, gradual)
+    while len(strengths) and (strength := float(strengths.max())) >= least:
+        peak = int(strengths.argmax())
+        first, stop = _run_around(changing > _MAYBE * strength, peak)
+        if strengths[first:stop].min() >= 0:  # else it is the slope of a stronger one
+            is_long = stop - first > _LONG_FRAMES and strength > _CERTAIN
+            inside = first + np.flatnonzero(changing[first:stop] >= (_INSIDE_LONG if is_long else strength / 2))
+            found.append(Transition("gradual", int(inside[0]), int(inside[-1]) + 1, min(1.0, strength)))
+        strengths[first:stop] = -1
     return sorted(found, key=lambda each: each.start)
+
+
+def _run_around(is_inside: np.ndarray, at: int) -> tuple[int, int]:
+    """Return the first and the end position of the run of true values that includes `at`."""
+    outside = np.flatnonzero(~is_inside)
+    return int(outside[outside < at].max(initial=-1)) + 1, int(outside[outside > at].min(initial=len(is_inside)))
 
 
 def _convolved(x: np.ndarray, kernel: np.ndarray, bias: np.ndarray, dilation: int) -> np.ndarray:

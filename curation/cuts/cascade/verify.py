@@ -20,6 +20,7 @@ PICTURES = 8
 SHOT_FRAMES = 12  # that `hard_cut` needs on each side
 STRIDES = (1, 2, 1, 2, 2)  # of the convolutions after the first
 _LUMA = HEIGHT * WIDTH
+_LONG_FRAMES, _CERTAIN = 10, 0.9
 _APART = 2  # frames; two transitions that lie closer are one
 
 
@@ -66,16 +67,35 @@ class Verifier:
 
     def verified(self, thumbs: np.ndarray, proposed: list[Transition]) -> list[Transition]:
         """What was proposed among thumbs (N, THUMB_BYTES), as probable as it is; where two overlap, the surer one."""
+        return without_overlaps(self.scored(thumbs, proposed))
+
+    def scored(self, thumbs: np.ndarray, proposed: list[Transition]) -> list[Transition]:
+        """Return every proposal with the probability that both networks give it."""
         if not proposed:
             return []
         odds = self.odds(np.stack([pictures(thumbs, each.start, each.end) for each in proposed]))
         sure = 1 / (1 + np.exp(-inputs(proposed, odds) @ self._weights["calibration"]))
-        found: list[Transition] = []
-        for k in np.argsort(-sure, kind="stable").tolist():
-            one = replace(proposed[k], probability=float(sure[k]))
-            if not any(one.start <= each.end + _APART and each.start <= one.end + _APART for each in found):
-                found.append(one)
-        return sorted(found, key=lambda each: each.start)
+        return [replace(each, probability=float(value)) for each, value in zip(proposed, sure, strict=True)]
+
+
+def without_overlaps(candidates: list[Transition]) -> list[Transition]:
+    """Return the candidates in order, and of two that touch, the more probable one.
+
+    A long and certain transition never gives way to a hard cut, since its frames would then stay in a shot.
+    """
+
+    def is_long(each: Transition) -> bool:
+        return each.end - each.start >= _LONG_FRAMES and each.probability >= _CERTAIN
+
+    def touches(kept: Transition, other: Transition) -> bool:
+        gap = max(kept.start - other.end, other.start - kept.end)
+        return gap < _APART if is_long(kept) else gap <= _APART
+
+    found: list[Transition] = []
+    for one in sorted(candidates, key=lambda each: (is_long(each), each.probability), reverse=True):
+        if not any(touches(kept, one) for kept in found):
+            found.append(one)
+    return sorted(found, key=lambda each: each.start)
 
 
 def inputs(proposed: list[Transition], odds: np.ndarray) -> np.ndarray:

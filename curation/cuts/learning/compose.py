@@ -5,12 +5,15 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from curation.cuts.cut import Kind
-from curation.cuts.learning.footage import Footage, Planes, lettered
+from curation.cuts.learning._effects import mix
+from curation.cuts.learning._overlays import add_overlays
+from curation.cuts.learning.footage import Footage, Planes
 
 _SHORTEST, _LONGEST = 8, 220  # frames of a shot
 _ALIKE, _CHANGE = 0.8, 1.5  # correlation, and grey levels, beyond which two pictures show one shot
 _ONE_SCENE = 0.6  # of transitions lead to another shot of the same scene; fewer where its own frames lie far apart
-EVERY = (1, 1, 1, 1, 1, 1, 2, 3, 5, 10)
+_LONGEST_TRANSITION = 72  # frames
+EVERY = (1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 2, 2, 3, 5, 10)
 """Of real footage every n-th frame is shown: things move fast, or the film has but a few frames a second."""
 
 
@@ -39,7 +42,19 @@ def compose(footage: Footage, frames: int) -> Composed:
         assert len(film[0]) > at
     whole: Planes = tuple(plane[:frames] for plane in film)  # type: ignore[assignment]
     _finished(whole, rng)
-    return Composed(thumbs_of(whole), [(kind, start, min(end, frames)) for kind, start, end in transitions])
+    shown = _shown_frames(frames, rng)
+    composed = Composed(thumbs_of(whole)[shown])
+    for _, *span in transitions:
+        start, end = np.searchsorted(shown, span).tolist()
+        if start < frames:
+            composed.transitions.append(("hard" if start == end else "gradual", start, end))
+    return composed
+
+
+def _shown_frames(frames: int, rng: np.random.Generator) -> np.ndarray:
+    """Return the frame that each place shows. A conversion to a higher rate repeats frames, also in transitions."""
+    stretch = rng.choice([1.2, 1.25, 2, 2.4, 3]) if rng.random() < 0.15 else 1
+    return np.asarray(np.arange(frames) / stretch).astype(int)
 
 
 def thumbs_of(film: Planes) -> np.ndarray:
@@ -61,29 +76,26 @@ def _joined(film: Planes, footage: Footage, since: int) -> tuple[Planes, Kind, i
     rng = footage.rng
     how, at, length = rng.random(), len(film[0]), _length(footage)
     most = at - since - 2  # frames of the old shot that a transition may take
-    if how < 0.52 or most < 3:
+    if how < 0.08 and footage.every <= 2 and (shot := footage.after_jump(length)) and _is_visible_jump(film, shot):
+        return _put(film, shot, at, "hard", at, at)
+    if how < 0.36 or most < 3:
         return _put(film, _cut(film, _another(film, footage, length), rng), at, "hard", at, at)
-    if how < 0.78:
-        lasts = min(int(np.clip(rng.lognormal(2.7, 0.8) / footage.every, 2, 60)), most)
+    if how < 0.85:
+        wanted = rng.integers(1, 5) if rng.random() < 0.2 else rng.lognormal(2.9, 0.75) / footage.every
+        lasts = min(int(np.clip(wanted, 1, _LONGEST_TRANSITION)), most)
         shot = _another(film, footage, length + lasts, lasts)
-        share = np.arange(1, lasts + 1) / (lasts + 1)
-        if rng.random() < 0.3:
-            share = share**2 * (3 - 2 * share)
-        if how < 0.70:
-            covers = [share[:, None, None]] * 3
-        else:
-            covers = _wipe(share, rng, [plane.shape[1:] for plane in film])
-        for old, new, cover in zip(film, shot, covers, strict=True):
-            new[:lasts] = old[-lasts:] + cover * (new[:lasts] - old[-lasts:])
+        mix([plane[-lasts:] for plane in film], shot, rng)
         return _put(film, shot, at - lasts, "gradual", at - lasts, at)
-    if how < 0.93:  # through black or white
-        out, held, into = (max(of[0], int(rng.integers(*of)) // footage.every) for of in ((1, 40), (0, 20), (1, 40)))
+    if how < 0.96:  # through black or white
+        longest = int(rng.choice([8, 40, 40]))
+        ranges = (1, longest), (0, longest // 2), (1, longest)
+        out, held, into = (max(of[0], int(rng.integers(*of)) // footage.every) for of in ranges)
         out = min(out, most)
         if rng.random() < 0.25:
             out = 0  # black comes at once ...
         elif rng.random() < 0.2:
             into = 0  # ... or the new shot does
-        shot = footage.shot(length + into)
+        shot = _another(film, footage, length + into)
         plain = rng.choice([16.0, 16.0, 16.0, 235.0])
         for plane, old, level in zip(shot, film, (plain, 128.0, 128.0), strict=True):
             rising = (np.arange(1, into + 1) / (into + 1))[:, None, None]
@@ -97,10 +109,17 @@ def _joined(film: Planes, footage: Footage, since: int) -> tuple[Planes, Kind, i
         whole: Planes = tuple(np.concatenate(two) for two in zip(between, shot, strict=True))  # type: ignore[assignment]
         return _put(film, whole, at, "gradual", at - out, at + held + 1 + into)
     lasts = int(rng.integers(1, 5))  # a flash that hides the cut
-    shot = footage.shot(length + lasts)
+    shot = _another(film, footage, length + lasts)
     for plane, level in zip(shot, (235.0, 128.0, 128.0), strict=True):
         plane[:lasts] += rng.uniform(0.6, 1.0) * (level - plane[:lasts])
     return _put(film, shot, at, "gradual" if lasts > 1 else "hard", at, at + (lasts if lasts > 1 else 0))
+
+
+def _is_visible_jump(film: Planes, shot: Planes) -> bool:
+    """Return whether the step into the shot is more than a few dropped frames would make."""
+    around = np.concatenate([film[0][-4:], shot[0][:4]])
+    steps = np.abs(np.diff(around, axis=0)).mean(axis=(1, 2))
+    return bool(steps[3] > 1.5 * np.delete(steps, 3).max() + 2 * _CHANGE)
 
 
 def _another(film: Planes, footage: Footage, frames: int, lasts: int = 0) -> Planes:
@@ -136,23 +155,6 @@ def _cut(film: Planes, shot: Planes, rng: np.random.Generator) -> Planes:
     return shot
 
 
-def _wipe(share: np.ndarray, rng: np.random.Generator, sizes: list[tuple[int, ...]]) -> list[np.ndarray]:
-    """How much of the new shot each pixel shows, as an edge goes through the picture."""
-    how, soft, turned = rng.integers(3), rng.uniform(0.02, 0.3), rng.random() < 0.5
-    covers = []
-    for height, width in sizes:
-        y, x = ((np.arange(n) + 0.5) / n for n in (height, width))
-        if how == 0:
-            place = np.broadcast_to(x[None], (height, width))
-        elif how == 1:
-            place = np.broadcast_to(y[:, None], (height, width))
-        else:
-            place = np.hypot(x[None] - 0.5, y[:, None] - 0.5) / 0.71
-        place = 1 - place if turned else place
-        covers.append(np.clip((share[:, None, None] * (1 + soft) - place) / soft, 0, 1))
-    return covers
-
-
 def _finished(film: Planes, rng: np.random.Generator) -> None:
     """What lies over a whole film, whatever is cut: bars, titles that come and go, noise, no colours."""
     frames, height, width = film[0].shape
@@ -165,19 +167,17 @@ def _finished(film: Planes, rng: np.random.Generator) -> None:
                 plane[:, :n] = plane[:, -n:] = level
             elif n:
                 plane[:, :, :n] = plane[:, :, -n:] = level
-    if rng.random() < 0.25:  # subtitles, names, windows that open
-        for _ in range(int(rng.integers(1, 6))):
+    if rng.random() < 0.45:
+        add_overlays(film, rng)
+    if rng.random() < 0.12:  # windows that open
+        for _ in range(int(rng.integers(1, 3))):
             begins = int(rng.integers(frames))
             stop = min(frames, begins + int(rng.integers(10, 100)))
-            if rng.random() < 0.75:
-                drawn = film[0][begins:stop]
-                lettered(drawn, rng, lines=int(rng.integers(1, 3)), lowest=0.7 if rng.random() < 0.7 else 0.1)
-            else:
-                high, wide = int(rng.integers(4, height // 2)), int(rng.integers(6, width // 2))
-                y, x = int(rng.integers(height - high)), int(rng.integers(width - wide))
-                film[0][begins:stop, y : y + high, x : x + wide] = rng.uniform(16, 235)
+            high, wide = int(rng.integers(4, height // 2)), int(rng.integers(6, width // 2))
+            y, x = int(rng.integers(height - high)), int(rng.integers(width - wide))
+            film[0][begins:stop, y : y + high, x : x + wide] = rng.uniform(16, 235)
     if rng.random() < 0.08:
         film[1][:] = film[2][:] = 128 + rng.choice([0.0, rng.normal(0, 6)])
     noise = rng.choice([0.0, rng.uniform(0, 1.0), rng.uniform(0, 4.0)])
     if noise:
-        film[0][:] += rng.normal(0, noise, film[0].shape)
+        film[0][:] += float(noise * 12**0.5) * (rng.random(film[0].shape, np.float32) - 0.5)

@@ -8,18 +8,23 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
 
 from curation.cuts.cascade.evidence import evidence
 from curation.cuts.cascade.judge import Judge, Transition
 from curation.cuts.cascade.verify import pictures
 from curation.cuts.cut import Kind
+from curation.cuts.learning._overlays import add_overlays
 from curation.cuts.learning.compose import EVERY, compose, thumbs_of
 from curation.cuts.learning.films import Film
 from curation.cuts.learning.footage import Footage
+from curation.cuts.pairs import halved
 
 FRAMES = 256  # of an example
-_EDITED_SHARE = 0.35  # of examples are parts of real edited films
+_EDITED_SHARE = 0.2  # of examples are parts of real edited films
 _NEAR = 4  # frames around a transition: what is proposed there, and does not meet it, is neither true nor false
+_DECOYS, _DECOY_FRAMES = 3, (0, 2, 4, 8, 12, 18, 28, 44)
+_DECOY_LEVELS = 5  # of mean change; a span with less is too easy
 
 
 @dataclass(frozen=True)
@@ -44,6 +49,17 @@ class Example:
             right = any(_met(found.kind, found.start, found.end, *each) for each in self.transitions)
             if right or not self.labels[max(0, found.start - _NEAR) : found.end + _NEAR].any():
                 yield found, pictures(self.thumbs, found.start, found.end), right
+
+    def decoys(self, rng: np.random.Generator) -> Iterator[np.ndarray]:
+        """Yield the pictures of the spans that change most inside the shots, for a few random lengths."""
+        small = halved(self.thumbs).astype(np.int16)
+        for length in rng.choice(_DECOY_FRAMES, _DECOYS, replace=False).tolist():
+            change = np.abs(small[length + 1 :] - small[: -length - 1]).mean(axis=(1, 2))
+            around = sliding_window_view(np.pad(self.labels, _NEAR), length + 2 + 2 * _NEAR)
+            change[around.any(axis=1)] = 0
+            if change.max() > _DECOY_LEVELS:
+                start = int(change.argmax()) + 1
+                yield pictures(self.thumbs, start, start + length)
 
 
 class Examples:
@@ -74,7 +90,10 @@ class Examples:
             film = self._edited[rng.integers(len(self._edited))].sampled(int(rng.choice(EVERY)))
             _, at, _ = film.transitions[rng.integers(len(film.transitions))]
             first = max(0, min(at - int(rng.integers(10, FRAMES - 10)), len(film.thumbs) - FRAMES))
-            return _part(film, thumbs_of(footage.quote(film.pictures[first : first + FRAMES])), first)
+            quoted = footage.quote(film.pictures[first : first + FRAMES])
+            if rng.random() < 0.35:
+                add_overlays(quoted, rng)
+            return _part(film, thumbs_of(quoted), first)
         composed = compose(footage, FRAMES)
         labels = np.zeros(FRAMES, np.int8)
         for kind, start, end in composed.transitions:

@@ -42,6 +42,17 @@ class Source:
     rate_fps: float
 
 
+@dataclass
+class _Take:
+    """How the last shot ended: its source's frame, the window on it (size, x, y), and its exposure."""
+
+    pictures: np.ndarray
+    moment: int
+    window: np.ndarray
+    mirrored: bool
+    gain: float = 1.0
+
+
 class Footage:
     """Makes shots out of sources; those of one scene come from one film, and in one light.
 
@@ -52,8 +63,11 @@ class Footage:
     def __init__(self, sources: list[Source], rng: np.random.Generator) -> None:
         self.rng = rng
         self.every = 1
-        films = sorted({s.film for s in sources})
-        self._by_film = [[s for s in sources if s.film == film] for film in films]
+        by_film: dict[str, list[Source]] = {}
+        for source in sources:
+            by_film.setdefault(source.film, []).append(source)
+        self._by_film = [by_film[film] for film in sorted(by_film)]
+        self._take: _Take | None = None
         self.change_scene()
 
     def change_scene(self) -> None:
@@ -71,6 +85,7 @@ class Footage:
         """A shot of so many frames."""
         rng = self.rng
         if rng.random() < self._cards:
+            self._take = None
             return self._card(frames)
         source = self._scene[rng.integers(len(self._scene))]
         speed = rng.choice([0.5, 1.0, 1.0, 1.0, 1.0, 1.5, 2.0, 3.0]) * max(1.0, source.rate_fps / 30) * self.every
@@ -78,10 +93,29 @@ class Footage:
             speed = 0.0  # a photograph
         shot = self._framed(source.pictures, self._moments(len(source.pictures), frames, speed), speed == 0)
         self._light(shot)
-        if rng.random() < 0.22:
+        if rng.random() < 0.12:
+            self._lamp(shot)
+        if rng.random() < 0.05:
+            self._defocus(shot)
+        if rng.random() < 0.18:
             self._passer_by(shot)
         if rng.random() < 0.15:
             self._flashes(shot)
+        return shot
+
+    def after_jump(self, frames: int) -> Planes | None:
+        """Return the last shot's continuation after a jump in time or zoom, or None if that was a card."""
+        rng, take = self.rng, self._take
+        if take is None:
+            return None
+        window, skipped = take.window.copy(), int(rng.integers(15, 90))
+        if rng.random() < 0.6:
+            zoom = rng.uniform(1.12, 1.7)
+            window[0] = window[0] / zoom if window[0] > 0.75 else min(1.0, window[0] * zoom)
+            skipped = int(rng.choice([1, skipped]))
+        moments = _folded(take.moment + skipped + self.every * np.arange(frames), len(take.pictures))
+        shot = self._cropped(take.pictures, moments, np.tile(window, (frames, 1)), take.mirrored)
+        self._expose(shot, np.full(frames, take.gain))
         return shot
 
     def quote(self, pictures: np.ndarray) -> Planes:
@@ -101,9 +135,7 @@ class Footage:
             begin = rng.integers(frames - 15)
             stop = begin + rng.integers(2, 6)
             at[begin:stop] = at[begin]
-        period = max(1, 2 * (available - 1))
-        folded = np.mod(np.floor(at).astype(int), period)
-        return np.minimum(folded, period - folded)
+        return _folded(at, available)
 
     def _framed(self, pictures: np.ndarray, moments: np.ndarray, still: bool) -> Planes:
         """A window of each picture that moves as a camera does."""
@@ -124,13 +156,24 @@ class Footage:
                 x = x + rng.choice([-1, 1]) * rng.uniform(0.5, 1) / (
                     1 + np.exp(-6 * (np.arange(frames) - begins) / lasts)
                 )
+        if 0.42 <= moves < 0.5:  # a pan with a long lens, which ends on other content than it began with
+            size = np.full(frames, rng.uniform(0.3, 0.5))
+            progress = np.clip((np.arange(frames) - rng.uniform(-10, frames)) / rng.uniform(10, 60), 0, 1)
+            eased = (1 - np.cos(np.pi * progress)) / 2
+            x, y = rng.permutation([rng.integers(2) + eased, y + rng.normal(0, 0.3) * eased])
         if rng.random() < 0.2:  # held by hand
             size = np.minimum(size, 0.9)
             shake = np.cumsum(rng.normal(0, 1, (2, frames)), 1)
             shake -= cv2.blur(shake, (25, 1))
             x, y = x + shake[0] * (by := rng.uniform(0.01, 0.1)), y + shake[1] * by
         x, y = (1 - np.abs(1 - np.mod(v, 2)) for v in (x, y))  # turns back at the edge
-        mirrored = rng.random() < 0.5
+        return self._cropped(pictures, moments, np.stack([size, x, y], axis=1), mirrored=rng.random() < 0.5)
+
+    def _cropped(self, pictures: np.ndarray, moments: np.ndarray, windows: np.ndarray, mirrored: bool) -> Planes:
+        """Return a window (size, x, y) of each of these frames."""
+        self._take = _Take(pictures, int(moments[-1]), windows[-1], mirrored)
+        frames = len(moments)
+        size, x, y = windows.T.tolist()
         out: Planes = tuple(np.empty((frames, *shape), np.float32) for shape in _SIZES)  # type: ignore[assignment]
         full = 4 * WIDTH * HEIGHT
         bounds = ((0, full), (full, full * 5 // 4), (full * 5 // 4, full * 3 // 2))
@@ -156,9 +199,33 @@ class Footage:
             gain *= np.exp(rng.normal(0, 0.6) * np.clip((np.arange(frames) - begins) / lasts, 0, 1))
         if rng.random() < 0.05:  # it flickers
             gain *= 1 + rng.uniform(0.02, 0.3) * np.sin(np.arange(frames) * rng.uniform(0.3, 3))
+        self._expose(shot, gain)
+
+    def _expose(self, shot: Planes, gain: np.ndarray) -> None:
+        gain = gain.astype(np.float32)
+        if self._take:
+            self._take.gain = float(gain[-1])
         shot[0][:] = np.clip((shot[0] - 16) * gain[:, None, None] + 16 + self._lift, 0, 255)
         for plane, tint in zip(shot[1:], self._tint, strict=True):
             plane[:] = (plane - 128) * self._colour * np.minimum(gain, 1)[:, None, None] + 128 + tint
+
+    def _lamp(self, shot: Planes) -> None:
+        """A coloured lamp comes on or goes off, and lights a part of the scene."""
+        rng, frames = self.rng, len(shot[0])
+        power = np.clip((np.arange(frames) - rng.uniform(0, frames)) / rng.lognormal(2, 1), 0, 1)
+        reach = cv2.resize(rng.random(rng.integers(2, 6, 2)) ** 2, (WIDTH, HEIGHT), interpolation=cv2.INTER_CUBIC)
+        light = (power[:: rng.choice([-1, 1]), None, None] * reach).astype(np.float32)
+        lit = (shot[0] - 16) * np.exp(rng.uniform(-1, 1.4) * light) + max(0.0, rng.uniform(-60, 90)) * light
+        shot[0][:] = np.clip(lit + 16, 0, 245)
+        for plane in shot[1:]:
+            plane += rng.normal(0, 14) * light[:, ::2, ::2]
+
+    def _defocus(self, shot: Planes) -> None:
+        """The focus is lost and found again."""
+        rng, frames = self.rng, len(shot[0])
+        distance = (np.arange(frames) - rng.uniform(0, frames)) / rng.uniform(2, 25)
+        for frame, sigma in zip(shot[0], rng.uniform(0.6, 3) * np.exp(-(distance**2)), strict=True):
+            frame[:] = cv2.GaussianBlur(frame, (0, 0), max(sigma, 0.1))
 
     def _passer_by(self, shot: Planes) -> None:
         """Something near goes through the picture, and may fill it for a moment."""
@@ -169,7 +236,7 @@ class Footage:
         planes = [texture[:full], texture[full : full * 5 // 4], texture[full * 5 // 4 :]]
         for _ in range(rng.integers(1, 4)):
             lasts, begins = rng.uniform(3, rng.choice([30, 100])), rng.uniform(-20, frames)
-            wide, high = rng.uniform(0.15, 1.3), rng.uniform(0.4, 1.5)
+            wide, high = rng.uniform(0.15, 1.3), rng.uniform(0.4, 1.9)
             towards, middle, soft = rng.choice([-1, 1]), rng.uniform(0.2, 0.8), rng.uniform(0.02, 0.15)
             for k in range(max(0, int(begins)), min(frames, int(begins + lasts) + 1)):
                 share = (k - begins) / lasts
@@ -177,7 +244,8 @@ class Footage:
                 for plane, target, (height, width) in zip(planes, shot, _SIZES, strict=True):
                     across = (np.arange(width) + 0.5) / width - centre
                     along = (np.arange(height) + 0.5) / height - middle
-                    far = np.maximum(np.abs(across)[None] / (wide / 2), np.abs(along)[:, None] / (high / 2))
+                    # It is round, because a straight edge that crosses the whole frame is a wipe.
+                    far = np.sqrt((2 * across[None] / wide) ** 2 + (2 * along[:, None] / high) ** 2)
                     cover = np.clip((1 - far) / soft, 0, 1)
                     body = cv2.resize(plane.reshape(2 * height, 2 * width), (width, height)).astype(np.float32)
                     moved = np.roll(body, int(centre * width), axis=1)
@@ -211,6 +279,13 @@ class Footage:
                 lettered(card[0], rng, lines=1, lowest=0.65)
         shown: Planes = tuple(np.repeat(plane[None], frames, 0) for plane in card)  # type: ignore[assignment]
         return shown
+
+
+def _folded(at: np.ndarray, available: int) -> np.ndarray:
+    """Return frame numbers that turn back at the ends of a source."""
+    period = max(1, 2 * (available - 1))
+    folded = np.mod(np.floor(at).astype(int), period)
+    return np.asarray(np.minimum(folded, period - folded))
 
 
 def _logo(card: list[np.ndarray], rng: np.random.Generator) -> None:

@@ -4,6 +4,7 @@ import numpy as np
 import torch
 from torch import nn
 from torch.nn import functional
+from torch.nn.utils.parametrize import register_parametrization
 
 from curation.cuts.cascade.evidence import COUNT
 from curation.cuts.cascade.judge import CLIPPED, DILATIONS
@@ -15,7 +16,7 @@ Weights = dict[str, np.ndarray]
 class First(nn.Module):
     """(B, 3, N) log odds for rows of evidence (B, N, COUNT)."""
 
-    def __init__(self, mean: torch.Tensor, deviation: torch.Tensor, width: int = 64) -> None:
+    def __init__(self, mean: torch.Tensor, deviation: torch.Tensor, width: int = 80) -> None:
         super().__init__()
         self.mean, self.deviation = mean, deviation
         self.first = nn.Conv1d(COUNT, width, 3, padding=1)
@@ -30,11 +31,21 @@ class First(nn.Module):
         odds: torch.Tensor = self.last(functional.dropout(x, 0.1, self.training))
         return odds
 
+    def load(self, weights: Weights) -> None:
+        """Take the parameters that `weights` has returned."""
+        stored = {name: torch.from_numpy(array).float() for name, array in weights.items()}
+        stored["last"] = stored["last"][None]
+        self.mean, self.deviation = stored["mean"], stored["deviation"]
+        for name, layer in self._layers().items():
+            layer.load_state_dict({"weight": stored[name].permute(2, 1, 0), "bias": stored[f"{name}_bias"]})
+
+    def _layers(self) -> dict[str, nn.Conv1d]:
+        return {"first": self.first, "last": self.last} | {f"block{k}": each for k, each in enumerate(self.blocks)}
+
     def weights(self) -> Weights:
         """By the names and in the shapes that the program wants."""
-        layers = {"first": self.first, "last": self.last} | {f"block{k}": each for k, each in enumerate(self.blocks)}
         found = {"mean": self.mean, "deviation": self.deviation}
-        for name, layer in layers.items():
+        for name, layer in self._layers().items():
             found |= {name: layer.weight.permute(2, 1, 0), f"{name}_bias": layer.bias}
         found["last"] = found["last"][0]
         return _stored(found)
@@ -46,6 +57,8 @@ class Second(nn.Module):
     def __init__(self, widths: tuple[int, ...] = (32, 48, 48, 64, 64)) -> None:
         super().__init__()
         self.luma, self.chroma = _layer(PICTURES, 24, 2), _layer(2 * PICTURES, 8, 1)
+        for layer in (self.luma, self.chroma):
+            register_parametrization(layer[0], "weight", _OnlyChanges())
         sizes = zip((32, *widths), widths, STRIDES, strict=False)
         self.layers = nn.ModuleList(_layer(before, after, stride) for before, after, stride in sizes)
         self.hidden = nn.Linear(2 * widths[-1], 32)
@@ -70,6 +83,14 @@ class Second(nn.Module):
         for name, linear in {"hidden": self.hidden, "last": self.last}.items():
             found |= {name: linear.weight.T, f"{name}_bias": linear.bias}
         return _stored(found)
+
+
+class _OnlyChanges(nn.Module):
+    """Makes three quarters of a kernel's filters sum to zero over time, so they do not see graphics that stay."""
+
+    def forward(self, kernel: torch.Tensor) -> torch.Tensor:
+        plain, others = kernel.unflatten(1, (PICTURES, -1)).tensor_split([len(kernel) // 4])
+        return torch.cat([plain, others - others.mean(1, keepdim=True)]).flatten(1, 2)
 
 
 def _layer(before: int, after: int, stride: int) -> nn.Sequential:

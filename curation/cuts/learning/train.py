@@ -1,6 +1,6 @@
 """Teaches the networks that find cuts, and writes their weights.
 
-python -m curation.cuts.learning.train FILMS      # about 35 minutes on one core
+python -m curation.cuts.learning.train FILMS      # about an hour on one core
 
 FILMS is a folder with the films that curation/cuts/learning/films.json lists, under whatever names.
 """
@@ -22,7 +22,8 @@ from curation.cuts.learning.films import FILMS, read
 from curation.cuts.learning.networks import First, Second, Weights
 
 _TESTED = 20  # one example in so many is not learned from, but tells how well it goes
-_UNKNOWN_FILMS = np.array([0.0, 0.0, 0.0, -1.3])  # transitions are less sure there, by so much in log odds
+_EASY, _EASY_KEPT = 0.97, 0.25  # of the hard cuts above this probability, the second network sees this fraction
+_UNKNOWN_FILMS = np.array([0.25, -0.65, -1.4, 0.1])  # corrects the regression for unseen videos; from the tuning videos
 
 
 def main() -> None:
@@ -30,8 +31,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("films", type=Path, help="folder with the videos")
     parser.add_argument("-o", "--output", type=Path, default=judge.WEIGHTS.parent, help="folder for the weights")
-    parser.add_argument("--examples", type=int, default=7000, help="videos of 256 frames to compose (1 MB each)")
-    parser.add_argument("--epochs", type=int, default=8)
+    parser.add_argument("--examples", type=int, default=6000, help="videos of 256 frames to compose (1 MB each)")
+    parser.add_argument("--epochs", type=int, default=10)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--calibrate", action="store_true", help="keep both networks; only learn how far to trust them")
     options = parser.parse_args()
@@ -55,20 +56,23 @@ def main() -> None:
         _tell(f"composing videos: {len(examples)} of {options.examples}", len(examples) == options.examples)
     examples += maker.filmed()
     first = learn_first(examples, options.epochs)
+    # The second network learns from the first one's errors, so that one gets the rest of its training afterwards.
+    second = learn_second(examples, judge.Judge(first), options.epochs)
+    first = learn_first(examples, options.epochs, start=first)
     np.savez(options.output / judge.WEIGHTS.name, **first)  # type: ignore[arg-type]
-    proposer = judge.Judge(first)
-    second = learn_second(examples, proposer, options.epochs)
-    second["calibration"] = calibrated(list(maker.filmed()), proposer, second)
+    second["calibration"] = calibrated(list(maker.filmed()), judge.Judge(first), second)
     np.savez(options.output / verify.WEIGHTS.name, **second)  # type: ignore[arg-type]
     print(f"weights are in {options.output}")
 
 
-def learn_first(examples: list[Example], epochs: int) -> Weights:
-    """What each frame is, by its evidence and that of those around it."""
+def learn_first(examples: list[Example], epochs: int, start: Weights | None = None) -> Weights:
+    """What each frame is, by its evidence and that of those around it. `start` are weights to continue from."""
     rows = torch.from_numpy(np.stack([each.evidence for each in examples]))
     labels = torch.from_numpy(np.stack([each.labels for each in examples])).long()
     some = rows[::8].reshape(-1, COUNT).float()
     network = First(some.mean(0), some.std(0) + 0.02)
+    if start:
+        network.load(start)
 
     def loss(chosen: np.ndarray) -> torch.Tensor:
         return functional.cross_entropy(network(rows[chosen].float()), labels[chosen], ignore_index=-1)
@@ -79,15 +83,23 @@ def learn_first(examples: list[Example], epochs: int) -> Weights:
 
 def learn_second(examples: list[Example], proposer: judge.Judge, epochs: int) -> Weights:
     """Whether what the first network proposes is a transition, by its pictures."""
-    proposed = [found for example in examples for found in example.proposed(proposer)]
-    seen = np.stack([pictures for _, pictures, _ in proposed])
-    right = torch.tensor([each for _, _, each in proposed], dtype=torch.float32)
-    network, rng = Second(), np.random.default_rng(0)
+    rng = np.random.default_rng(0)
+    samples = []
+    for example in examples:
+        for found, pictures, is_right in example.proposed(proposer):
+            is_easy = is_right and found.kind == "hard" and found.probability > _EASY
+            if not is_easy or rng.random() < _EASY_KEPT:
+                samples.append((pictures, is_right))
+        # The first network is rarely wrong on its own training examples, so its errors alone are too few.
+        samples += [(pictures, False) for pictures in example.decoys(rng)]
+    seen = np.stack([pictures for pictures, _ in samples])
+    right = torch.tensor([is_right for _, is_right in samples], dtype=torch.float32)
+    network = Second()
 
     def loss(chosen: np.ndarray) -> torch.Tensor:
         forwards, mirrored = rng.choice([1, -1], 2) if network.training else (1, 1)  # a transition stays one
-        planes = (each[:, :, ::mirrored].transpose(0, 3, 1, 2) for each in verify.planes(seen[chosen][:, ::forwards]))
-        odds = network(*(torch.from_numpy(np.ascontiguousarray(each)) for each in planes))
+        planes = (each[:, :, ::mirrored] for each in verify.planes(seen[chosen][:, ::forwards]))
+        odds = network(*(torch.from_numpy(np.ascontiguousarray(each)).permute(0, 3, 1, 2) for each in planes))
         return functional.binary_cross_entropy_with_logits(odds, right[chosen])
 
     _learn("second network", network, loss, len(seen), epochs, batch=64, rate=3e-3)

@@ -8,10 +8,12 @@ import functools
 import numpy as np
 import pytest
 
+from curation.cuts.cascade import _tracking, _transitions, judge
 from curation.cuts.cascade._bars import without_bars
 from curation.cuts.cascade._blends import blends
 from curation.cuts.cascade._transitions import transitions
 from curation.cuts.cascade.detector import every_frame
+from curation.cuts.cascade.evidence import evidence
 from curation.cuts.pairs import luma, thumb
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
@@ -127,3 +129,26 @@ def test_a_slow_dissolve_between_views_of_the_same_colours_is_left_out():
     faint = mixed(np.full_like(first, 128), mixed(first, second, ramp(30, 90)), np.full(120, 0.6))
     assert any(each.start < 50 and each.end > 70 for each in blends(faint, 25.0))
     assert set(range(45, 75)) <= left_out(faint)
+
+
+@pytest.mark.parametrize("frames", [2, 12, 30])
+def test_unrelated_content_lowers_continuity_although_nothing_proposes_a_transition(monkeypatch, frames):
+    monkeypatch.setattr(judge, "transitions", lambda *_: [])
+    monkeypatch.setattr(_transitions, "blends", lambda *_: [])
+    monkeypatch.setattr(_transitions, "jump_cuts", lambda *_: [])
+    thumbs = mixed(man(), thumbs_of("bigbuckbunny.mp4")[:120], ramp(50, 50 + frames))
+    accepted, rejected = transitions(under(banner, thumbs), 25, 0.5)
+    strongest = max(accepted + rejected, key=lambda each: each.probability)
+    assert strongest.probability > 0.3
+    assert strongest.start <= 50 + frames // 2 <= strongest.end
+
+
+def test_a_coloured_lamp_changes_all_colours_and_is_no_transition():
+    lit = under(lambda plane, number: plane + (0, -25, 25)[number], man())
+    assert left_out(mixed(dim(man()), lit, ramp(50, 58))) == set()
+
+
+def test_detail_is_followed_across_the_batches_of_a_long_video(monkeypatch):
+    whole = evidence(street())
+    monkeypatch.setattr(_tracking, "_BATCH_FRAMES", 50)
+    np.testing.assert_allclose(evidence(street()), whole, atol=0.02)
