@@ -3,14 +3,13 @@
 A candidate too weak to split a shot is still a reason to prefer other clips.
 """
 
-import tempfile
 from collections.abc import Sequence
-from pathlib import Path
 
 from curation.cuts.cascade.detector import LearnedDetector
 from curation.cuts.cut import Cut, CutDetector
+from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo, probe
+from curation.video.probe import VideoInfo
 
 
 def continuity(candidates: Sequence[Cut], start_frame: int, end_frame: int) -> float:
@@ -30,10 +29,7 @@ def cuts_and_candidates(
 
 def continuity_of_file(data: bytes | memoryview) -> float:
     """Of a clip's MP4 file, which is decoded for it. Raises CannotDecode."""
-    with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
-        path = Path(folder) / "clip.mp4"
-        path.write_bytes(data)
-        info = probe(path, stored=True)
+    with probed(data) as info:
         return continuity(possible_cuts(info), 0, info.frames)
 
 
