@@ -4,11 +4,13 @@ import base64
 import hashlib
 import json
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
 
 from curation.dataset.storage import Storage
+from curation.stored_records import parse_record
 
 FILE = "index.json"
 TAR, INDEX = ".tar", ".index.parquet"
@@ -57,9 +59,15 @@ def read_listing(storage: Storage, folder: str) -> Listing:
     return {}
 
 
+def check_format(storage: Storage, folder: str) -> None:
+    """Raise NewerFormat if a newer Clipmill has written this export. A damaged one may be replaced."""
+    with suppress(VersionError):
+        read_listing(storage, folder)
+
+
 def _read_index(storage: Storage, name: str) -> dict[str, Any]:
     try:
-        index = dict(json.loads(storage.read(name)))
+        index = parse_record(dict, storage.read(name), storage.url(name))
         index["shardlist"] = list(index["shardlist"])
     except (ValueError, TypeError, KeyError):
         raise VersionError(f"{storage.url(name)} is damaged; restore it, or delete its folder") from None

@@ -4,7 +4,6 @@
 """
 
 import hashlib
-import json
 import re
 from typing import NamedTuple
 
@@ -12,6 +11,7 @@ import pyarrow as pa
 
 from curation.dataset.shard_listing import FILE, TAR, VersionError, chosen_rows, inside
 from curation.dataset.versions import FOLDER, Versions
+from curation.stored_records import parse_record
 from model.data.input_storage import InputStorage
 
 _HOLD = re.compile(rf"(.+)/{FOLDER}/([^/]+)/([^/]+?)(?:/(train|validation))?/*")
@@ -61,17 +61,17 @@ def list_held(folder: str) -> dict[str, HeldShard]:
     digest = hashlib.sha256(data).digest()
     if _digests.get(folder) != digest:
         try:
-            _listed[folder] = _parsed(dataset, export, data) if data else {}
+            _listed[folder] = _parsed(dataset, export, data, f"{folder}/{FILE}") if data else {}
         except (ValueError, KeyError, TypeError):
             raise VersionError(f"{folder}/{FILE} is damaged; restore it, or release {hold}") from None
         _digests[folder] = digest
     return _listed[folder]
 
 
-def _parsed(dataset: str, export: str, data: bytes) -> dict[str, HeldShard]:
+def _parsed(dataset: str, export: str, data: bytes, url: str) -> dict[str, HeldShard]:
     return {
         entry["url"]: HeldShard(dataset, export, entry["shard"], entry["id"], entry["filesize"], entry.get("rows"))
-        for entry in json.loads(data)["shardlist"]
+        for entry in parse_record(dict, data, url)["shardlist"]
     }
 
 

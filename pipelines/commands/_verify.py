@@ -1,6 +1,5 @@
 """`clipmill verify`: name what a dataset or an export lacks, and how to get it back."""
 
-import json
 import shlex
 import sys
 from typing import Any
@@ -8,6 +7,7 @@ from typing import Any
 import click
 
 from curation.dataset.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.tables.unfinished import check_finished
 from pipelines.catalog.words.formatting import clip_count, count, some_of
@@ -100,17 +100,17 @@ def _check_shards(storage: Storage, way_out: str) -> bool:
 
 
 def _check_trainer_folder(storage: Storage) -> bool:
-    names = [f"{name}.mp4" for name in _read_json(storage, _TRAINER_RECORD)["files"]]
+    names = [f"{name}.mp4" for name in _read_json(storage, _TRAINER_RECORD, key="version")["files"]]
     missing = [name for name, exists in zip(names, storage.each(storage.exists, names), strict=True) if not exists]
     problems = [f"deleted or never written: {some_of(missing)}"] if missing else []
     way_out = "export into a new folder; here, an export finishes what is missing, but takes a deleted video as dropped"
     return _report(storage.url(), clip_count(len(names)), problems, way_out)
 
 
-def _read_json(storage: Storage, name: str) -> dict[str, Any]:
+def _read_json(storage: Storage, name: str, key: str = "format") -> dict[str, Any]:
     try:
-        return dict(json.loads(storage.read(name)))
-    except (ValueError, TypeError):
+        return parse_record(dict, storage.read(name), storage.url(name), key=key)
+    except DamagedRecord:
         raise DatasetError(f"{storage.url(name)} is damaged; export again") from None
 
 

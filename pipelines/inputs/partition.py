@@ -16,6 +16,7 @@ from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
 from curation.fetch.member import member_of
 from curation.fetch.signed_urls import unsigned
+from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 from curation.url_secrets import MAY_HAVE_SECRETS
 
 NAME = "partition.json"
@@ -95,15 +96,18 @@ def write_seen(storage: Storage, seen: Seen, hashes_secrets: bool = False) -> No
 def hashes_secrets(dataset: str) -> bool:
     """Whether a partition was begun by 0.6 or earlier, whose hash covered whole URLs. Its videos must stay in it."""
     try:
-        return bool(json.loads(Storage(dataset).read(NAME)).get("hashes_secrets", True))
-    except (OSError, ValueError, ImportError, AttributeError):
+        storage = Storage(dataset)
+        return bool(parse_record(dict, storage.read(NAME), storage.url(NAME)).get("hashes_secrets", True))
+    except NewerFormat:  # it may divide the videos in another way
+        raise
+    except (OSError, ValueError, ImportError):
         return False
 
 
 def read_seen(storage: Storage) -> Seen | None:
     """None where the file is missing or damaged: it only serves a warning."""
     try:
-        stored = json.loads(storage.read(NAME))
+        stored = parse_record(dict, storage.read(NAME), storage.url(NAME))
         return Seen(stored["inputs"], stored["digest"])
-    except (FileNotFoundError, ValueError, TypeError, KeyError):
+    except (FileNotFoundError, DamagedRecord, KeyError):
         return None

@@ -16,6 +16,7 @@ from curation.decisions.rules import RulesError
 from curation.fetch.pace import NOTES, Pace
 from curation.moved import former
 from curation.scoring.plan import expensive_columns, given_by, only
+from curation.stored_records import NewerFormat
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.unfinished import JOB
 from pipelines.errors import JobFailed as JobFailed
@@ -75,7 +76,7 @@ def prepare(spec: Spec, show: Show = lambda progress: None, add: bool = False) -
     """
     try:
         named = read_inputs(spec, show)
-    except (InputError, NoRoom) as error:
+    except (InputError, NewerFormat, NoRoom) as error:
         raise Refused(str(error)) from None
     if not named and not named.seen.inputs:  # a partition may be empty
         inside = f"{absolute(spec.output)}/"

@@ -14,6 +14,7 @@ from typing import Any, Literal
 from pydantic import TypeAdapter, ValidationError
 
 from curation.dataset.storage import Storage
+from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 NAME = "usage.json"
 SizedBy = Literal["cpus", "gpus", "spec", "server"]
@@ -366,12 +367,20 @@ def parse_usage(data: Any) -> Usage | None:
 def read_usage(storage: Storage) -> Usage | None:
     """The totals of the dataset's runs on Ray or on a GPU."""
     try:
-        return _JSON.validate_json(storage.read(NAME))
-    except (FileNotFoundError, ValidationError):
+        return _read_totals(storage)
+    except NewerFormat:  # they are only shown
+        return None
+
+
+def _read_totals(storage: Storage) -> Usage | None:
+    try:
+        return parse_record(Usage, storage.read(NAME), storage.url(NAME))
+    except (FileNotFoundError, DamagedRecord):
         return None
 
 
 def add_usage(storage: Storage, usage: Usage) -> None:
     """Add a pass to the dataset's totals. They are only shown, so a full disk is left for the job to report."""
     with suppress(OSError):
-        storage.write(NAME, _JSON.dump_json(replace(usage, stalls=[]).after(read_usage(storage) or Usage()), indent=1))
+        before = _read_totals(storage) or Usage()
+        storage.write(NAME, _JSON.dump_json(replace(usage, stalls=[]).after(before), indent=1))

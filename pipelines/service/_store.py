@@ -1,6 +1,5 @@
 """The jobs below the service's root: their records, specs and dataset directories."""
 
-import json
 import logging
 import os
 import threading
@@ -9,6 +8,7 @@ from contextlib import suppress
 
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.stored_records import parse_record
 from curation.url_secrets import PublicError, public, without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs.sources import absolute
@@ -121,8 +121,9 @@ class JobStore:
 def _release_versions(run: Storage) -> None:
     """End a run's holds on its data, which would otherwise keep their shards for ever."""
     try:
-        exports = json.loads(run.read("data.json"))["exports"] if run.exists("data.json") else []
-        for each in exports:
+        if not run.exists("data.json"):
+            return
+        for each in parse_record(dict, run.read("data.json"), run.url("data.json"))["exports"]:
             versions = Versions(Storage(each["dataset"]), each["export"])
             for hold in versions.holds():
                 if hold.kind == "run" and hold.holder == without_secrets(run.url()):

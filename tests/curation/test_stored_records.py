@@ -10,8 +10,12 @@ import pytest
 from curation.dataset.parts import read_parts
 from curation.dataset.storage import Storage
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
+from pipelines.catalog.rows.corrected_rows import read_footage
+from pipelines.dashboard.run_page.folder import RunFolder
+from pipelines.inputs.partition import hashes_secrets, read_seen
 from pipelines.job.job_filters import read_job_filters
 from pipelines.job.lowered_minimum import read_lowered
+from pipelines.report.usage import Usage, add_usage, read_usage
 
 
 @dataclass
@@ -49,6 +53,9 @@ def test_a_newer_format_is_refused_whatever_its_keys():
         ("parts.json", read_parts, {"parts": [{"key": "a", "uri": "b", "later": 1}], "copied": True}),
         (".job-filters.json", read_job_filters, {"decision": "default", "asked": {}, "saved": None}),
         (".short-shots.json", read_lowered, {"before_s": 2, "now_s": 1}),
+        ("partition.json", read_seen, {"inputs": 2, "digest": 2**64 - 1}),
+        ("partition.json", lambda storage: hashes_secrets(storage.root), {}),
+        ("data.json", lambda storage: RunFolder(storage.root).data(), {"exports": []}),
     ],
 )
 def test_the_records_of_a_dataset_follow_these_rules(tmp_path, name, read, fields):
@@ -59,3 +66,15 @@ def test_the_records_of_a_dataset_follow_these_rules(tmp_path, name, read, field
     assert read_with(later=1) == read_with() is not None
     with pytest.raises(NewerFormat, match=name):
         read_with(format=2)
+
+
+def test_newer_totals_are_neither_shown_nor_replaced(tmp_path):
+    (tmp_path / "usage.json").write_text('{"format": 2}')
+    add_usage(Storage(tmp_path), Usage())
+    assert read_usage(Storage(tmp_path)) is None
+    assert (tmp_path / "usage.json").read_text() == '{"format": 2}'
+
+
+def test_a_corrected_cut_may_have_unknown_keys():
+    fields = {"clips": {"b": 8, "a": 8}, "start": 0, "end": 12, "start_s": 0.0, "end_s": 0.5}
+    assert json.dumps(read_footage(json.dumps(fields | {"later": 1}))._asdict()) == json.dumps(fields)

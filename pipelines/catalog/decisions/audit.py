@@ -19,6 +19,7 @@ from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.decisions.clip_ids import ODD, id_numbers
 from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.reasons import DROPPED_BY_HAND, OCCASIONAL
+from curation.stored_records import parse_record
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import DecisionPart, decision_parts, read_decision, saved_name
 from pipelines.catalog.decisions.interval import estimate
@@ -59,7 +60,8 @@ class Audit:
     def sample(self, verdict: str | None = None) -> dict[str, Drawn]:
         """Return the drawn clips with this verdict, by default all, by id and in their order."""
         (values,) = self._edits.refresh().values(self._field)
-        drawn = sorted((Drawn(**json.loads(value)), clip_id) for clip_id, value in values.items())
+        where = f"the audit of {self._name} in edits/"
+        drawn = sorted((parse_record(Drawn, value, where), clip_id) for clip_id, value in values.items())
         return {clip_id: each for each, clip_id in drawn if verdict in (None, each.verdict)}
 
     def is_outdated(self) -> bool:

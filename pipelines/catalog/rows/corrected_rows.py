@@ -23,6 +23,7 @@ from curation.dataset.segment import PRUNED
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import SCORED_ON
 from curation.scoring.dependencies import columns_of
+from curation.stored_records import parse_record
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.corrected_columns import fitting, read_column_values
 from pipelines.catalog.rows.corrected_overlays import in_stored_frame, marked_columns, overlay_left_in_crop
@@ -44,7 +45,7 @@ Row = dict[str, Any]
 
 def read_footage(value: str | None) -> Footage | None:
     """From the journal's field `footage`; None for a clip that has its stored frames, or is `JOINED`."""
-    return None if value in (None, JOINED) else Footage(**json.loads(value or ""))
+    return None if value in (None, JOINED) else parse_record(Footage, value or "", "a corrected cut in edits/")
 
 
 def split_origins(edits: Edits) -> dict[str, str]:

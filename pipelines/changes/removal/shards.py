@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 from curation.dataset import shard_summary
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import add_member, parquet_bytes
-from curation.dataset.shard_listing import VersionError, add_version, read_listing, totals, write_listing
+from curation.dataset.shard_listing import VersionError, add_version, check_format, read_listing, totals, write_listing
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from pipelines.catalog.words.formatting import clip_count
@@ -32,8 +32,10 @@ log = logging.getLogger("clipmill.remove")
 
 
 def _export_folders(storage: Storage) -> list[str]:
-    """Every folder below shards/."""
+    """Every folder below shards/. Raises NewerFormat."""
     storage.fs.invalidate_cache()
+    for name in storage.folders("shards"):
+        check_format(storage, f"shards/{name}")
     found = storage.fs.find(storage.path("shards")) if storage.exists("shards") else []
     return sorted({path.removeprefix(f"{storage.path()}/").rpartition("/")[0] for path in found})
 

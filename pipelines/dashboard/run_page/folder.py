@@ -1,6 +1,5 @@
 """The files of a run. Its run file may be anybody's, so no name in it, and no link, leads out of its folder."""
 
-import json
 import os
 import re
 from collections.abc import Sequence
@@ -11,6 +10,7 @@ from typing import Any, NamedTuple
 import yaml
 
 from curation.dataset.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
 
 _RUN_FILES = ("config.yaml", "run.yaml")  # the service writes the second, before the trainer starts
 _RESULTS = ("model", "lora")
@@ -115,10 +115,10 @@ class RunFolder:
     def record(self, name: str) -> dict[str, Any]:
         """Return the content of a JSON file, which is empty without the file."""
         try:
-            return dict(json.loads(self.storage.read(name)))
+            return parse_record(dict, self.storage.read(name), self.storage.url(name))
         except FileNotFoundError:
             return {}
-        except (ValueError, TypeError):
+        except DamagedRecord:
             raise self._damaged(name) from None
 
     def _damaged(self, name: str) -> RunError:

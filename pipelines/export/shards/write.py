@@ -50,7 +50,7 @@ import pyarrow.parquet as pq
 from curation.clips.delivery import AS_STORED
 from curation.dataset import schema, shard_summary
 from curation.dataset.attempts import TASKS, revoke_runs
-from curation.dataset.shard_listing import add_version, totals, write_listing
+from curation.dataset.shard_listing import add_version, check_format, totals, write_listing
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh, as_listed, forget_listings
 from curation.dataset.versions import Versions
@@ -144,6 +144,7 @@ def export(
     by_hand = decision["rules"].get(schema.BY_HAND.name, {}).get("clips", {})
     top = f"shards/{name}"
     storage = where.storage
+    check_format(storage, top)
     append = appends(storage, name, layout)
     limits = rendering_limits(where)
     video = chosen_format(

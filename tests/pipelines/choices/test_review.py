@@ -188,6 +188,15 @@ def test_a_sample_depends_neither_on_the_queue_nor_on_the_files(out, clips):
     assert list(audit.sample()) == sample
 
 
+def test_a_drawn_clip_may_have_unknown_keys(clips):
+    audit = Audit(clips.catalog.edits, "default")
+    audit.draw(5, seed=7)
+    sample = audit.sample()
+    later = {("audit:default", key): json.dumps(each._asdict() | {"later": 1}) for key, each in sample.items()}
+    assert clips.catalog.edits.commit("audit", lambda: later)
+    assert audit.sample() == sample
+
+
 def test_the_interval_is_wider_where_the_flaws_share_a_video():
     answers = [False] * 9 + [True] * 91
     apart = estimate(answers, [str(clip) for clip in range(100)])

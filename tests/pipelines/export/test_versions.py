@@ -15,7 +15,7 @@ from curation.dataset import versions as versions_module
 from curation.dataset.shard_listing import VersionError
 from curation.dataset.storage import Storage
 from curation.dataset.versions import REMOVAL, Hold, Versions
-from model.data.shards import member_of
+from model.data.shards import ShardError, member_of
 from model.data.table import SampleTable
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decide
@@ -151,6 +151,31 @@ def test_verify_keeps_a_versions_own_files_where_they_cannot_be_linked(root, mon
     command(root, "--verify")
     assert kept
     assert all(tar.exists() for tar in kept)
+
+
+def make_newer(index):
+    index.write_text(json.dumps(json.loads(index.read_text()) | {"format": 2}))
+
+
+@pytest.mark.parametrize("name", ["export", "verify", "remove"])
+def test_an_export_in_a_newer_format_is_refused_and_stays(root, name):
+    def files():
+        return {path: path.read_bytes() for path in root.rglob("*") if path.is_file()}
+
+    options = [min(read(root / "shards/default")), "--yes"] if name == "remove" else []
+    make_newer(root / "shards/default/index.json")
+    before = files()
+    result = CliRunner().invoke(main, [name, str(root), *options], catch_exceptions=False)
+    assert "index.json was written by a newer Clipmill" in result.output
+    assert result.exit_code == 2
+    assert files() == before
+
+
+def test_the_trainer_refuses_a_held_version_in_a_newer_format(root):
+    folder = held(root)
+    make_newer(root / "versions/default/run-1/index.json")
+    with pytest.raises(ShardError, match="newer Clipmill"):
+        read(folder)
 
 
 def test_a_damaged_hold_stops_an_export_until_it_is_released(root):
