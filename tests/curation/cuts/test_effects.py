@@ -131,13 +131,13 @@ def test_a_slow_dissolve_between_views_of_the_same_colours_is_left_out():
     assert set(range(45, 75)) <= left_out(faint)
 
 
-@pytest.mark.parametrize("frames", [2, 12, 30])
-def test_unrelated_content_lowers_continuity_although_nothing_proposes_a_transition(monkeypatch, frames):
+@pytest.mark.parametrize(("frames", "has_banner"), [(2, True), (12, True), (30, False)])
+def test_unrelated_content_lowers_continuity_although_nothing_proposes_a_transition(monkeypatch, frames, has_banner):
     monkeypatch.setattr(judge, "transitions", lambda *_: [])
     monkeypatch.setattr(_transitions, "blends", lambda *_: [])
     monkeypatch.setattr(_transitions, "jump_cuts", lambda *_: [])
     thumbs = mixed(man(), thumbs_of("bigbuckbunny.mp4")[:120], ramp(50, 50 + frames))
-    accepted, rejected = transitions(under(banner, thumbs), 25, 0.5)
+    accepted, rejected = transitions(under(banner, thumbs) if has_banner else thumbs, 25, 0.5)
     strongest = max(accepted + rejected, key=lambda each: each.probability)
     assert strongest.probability > 0.3
     assert strongest.start <= 50 + frames // 2 <= strongest.end

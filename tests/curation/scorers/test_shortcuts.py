@@ -48,7 +48,7 @@ def test_the_frames_that_shake_skips_hide_no_vibration_up_to_ten_hertz(rate_fps:
     still = luma(*SHOTS[1], 50, (128, 72))[0]
     offsets = 2 * np.cos(2 * np.pi * 10 * np.arange(2 * rate_fps) / rate_fps + 0.3)
     frames = np.stack([warped(still, 0, offset) for offset in offsets])
-    of_all = np.median(np.linalg.norm(quality._jitter(frames, rate_fps), axis=1))
+    of_all = np.median(np.linalg.norm(quality._jitter(quality._shifts(frames), rate_fps), axis=1))
     assert quality.shake(frames, rate_fps) == pytest.approx(of_all, rel=0.3)
 
 
