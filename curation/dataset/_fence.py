@@ -121,14 +121,19 @@ _of_block: ContextVar[Sequence[Fence] | None] = ContextVar("fences", default=Non
 
 
 @contextmanager
-def using(fences: Sequence[Fence]) -> Iterator[None]:
-    """Use these in this block and in copies of its context. Other threads of a server have their own claims."""
+def using(fences: Sequence[Fence] | None) -> Iterator[None]:
+    """Use these in this block and in copies of its context. Other threads of a server have their own claims.
+
+    None stands for those of the process.
+    """
     before = _of_block.get()
     _of_block.set(fences)
     try:
         yield
     finally:
-        _of_block.set(before)
+        # Claims can end in another order than they began. Those that have ended must not hide the process's fences.
+        has_ended = before and all(fence.is_released for fence in before)
+        _of_block.set(None if has_ended else before)
 
 
 def active() -> list[Fence]:

@@ -16,7 +16,7 @@ An object store cannot tie a deletion to another object, so tasks delete nothing
 import errno
 import uuid
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from typing import NamedTuple, TypeVar
 
 from curation.dataset import _fence
@@ -151,7 +151,8 @@ def writing_as(attempt: Attempt) -> Iterator[None]:
     """`begin` for a block. It raises Revoked if a change may have been refused, whatever the block made of that."""
     begin(attempt)
     try:
-        yield
+        with _fence.using(None) if attempt.runs else nullcontext():
+            yield
     finally:
         used = [fence for fence in _fence.held if fence.is_used]
         _fence.held.clear()

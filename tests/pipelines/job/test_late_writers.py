@@ -19,7 +19,7 @@ import ray
 
 import clipmill
 from curation.dataset import _fence
-from curation.dataset.attempts import ACTORS, PREFIX, TASKS, Attempt, Revoked, Run, revoke_runs, writing_as
+from curation.dataset.attempts import ACTORS, PREFIX, TASKS, Attempt, Revoked, Run, claimed, revoke_runs, writing_as
 from curation.dataset.segment import segment_name
 from curation.dataset.steps import Steps
 from curation.dataset.storage import Storage
@@ -122,6 +122,27 @@ def test_an_actor_writes_nothing_once_it_is_revoked(storage, write, how):
     assert number >= 2
     assert [name for name in storage.names("clips") if SOURCE in name], "a current attempt does write"
     assert not [path for path in storage.fs.find(storage.base) if PREFIX in path]
+
+
+def test_no_claim_of_its_thread_lets_a_revoked_attempt_write(tmp_path):
+    storage = Storage(tmp_path / "data")
+    run = Run([storage.url("marker")], TASKS)
+    attempt = run.attempt()
+    run.revoke(attempt.name)
+    with claimed(Storage(tmp_path / "other"), ""), pytest.raises(Revoked), writing_as(attempt):
+        storage.write("late", b"")
+    assert not storage.exists("late")
+
+
+def test_claims_that_end_out_of_order_hide_no_later_attempt(tmp_path, monkeypatch):
+    claims = [claimed(Storage(tmp_path / name), "") for name in "ab"]
+    for claim in claims:
+        claim.__enter__()
+    for claim in claims:
+        claim.__exit__(None, None, None)
+    monkeypatch.setattr(_fence, "held", [_fence.Fence(str(tmp_path / "revoked"), "attempt")])
+    with pytest.raises(Revoked):
+        Storage(tmp_path).write("late", b"")
 
 
 def test_a_revoked_task_deletes_nothing(tmp_path):
