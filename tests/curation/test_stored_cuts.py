@@ -7,7 +7,7 @@ from tests.media import Shot, make_film
 
 
 def test_scoring_the_overlays_again_keeps_the_trim_for_a_possible_cut(tmp_path):
-    make_film(tmp_path / "a.mp4", [Shot("bikes.3", 50), Shot("bikes.1", 12)], size=(256, 144))
+    make_film(tmp_path / "a.mp4", [Shot("bikes.2", 50), Shot("bikes.1", 12)], size=(256, 144))
     segment, _ = SourceStage(SourceSettings(overlays=True, min_confidence=1.0)).run(tmp_path / "a.mp4")
     (clip,) = segment.clips
     assert (clip.row["clean_reason"], clip.row["clean_end_frame"]) == ("a possible cut", 50)

@@ -21,6 +21,8 @@ _FAINT_ENDS = 1 / 6  # of a candidate's length, on each side
 
 # A logistic regression on the tuning videos of `cuts`, `cut_sweep` and `single_shots` gave these log odds.
 _PER_CONTRAST, _PER_STEADINESS, _BIAS = 1.2, 2.9, -2.4
+
+_WEAK, _SAME_COLOURS = 0.4, 0.2  # a probability and a distance; passing cars had up to 0.36 and 0.16
 _UNPROPOSED = -1.9  # log odds of a place that no network has accepted
 _OTHER_COLOURS = 0.38  # the least distance across such a place
 _FOLLOWED = 0.25  # the correlation of detail above which motion or light explains it
@@ -52,6 +54,11 @@ class Content:
         before, after = max(0, candidate.start - 1 - margin), min(candidate.end + margin, len(self._colours) - 1)
         weighted = candidate.probability * np.exp(self._log_odds(before, after))
         return replace(candidate, probability=float(weighted / (weighted + 1 - candidate.probability)))
+
+    def refutes(self, candidate: Transition) -> bool:
+        """Return whether a weak gradual candidate has the same colours on both sides, as when a car passes."""
+        is_weak = candidate.kind == "gradual" and candidate.probability < _WEAK
+        return is_weak and self._distance(candidate.start - 2, candidate.end + 1) < _SAME_COLOURS
 
     def passes(self, accepted: list[Transition]) -> list[Transition]:
         """Return the places of unrelated content in the shots that these transitions leave, weak ones too."""

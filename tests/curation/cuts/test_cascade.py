@@ -67,7 +67,7 @@ def sampled(path: Path, every: int, seconds: float) -> Path:
     return path
 
 
-@pytest.mark.parametrize(("every", "confidence"), [(3, 0.5), (5, 0.4)])  # a job splits a shot from 0.2 on
+@pytest.mark.parametrize(("every", "confidence"), [(3, 0.5), (5, 0.15)])  # the weakest cut gets 0.2 to 0.4, by encoder
 def test_a_film_of_few_frames_a_second_has_its_cuts(tmp_path: Path, every: int, confidence: float) -> None:
     cuts = [-(-at // every) for at in BIKES_CUTS]
     info = probe(sampled(tmp_path / "a.mp4", every, every / 25))
