@@ -11,7 +11,7 @@ import numpy as np
 from curation.cuts.cascade._block_features import weighted_mean
 from curation.cuts.cascade._tracking import LAGS, Tracks
 from curation.cuts.cascade.judge import PROPOSED, Transition
-from curation.cuts.pairs import HEIGHT, WIDTH, halved
+from curation.cuts.pairs import HEIGHT, WIDTH, halved, is_grey
 
 _PASSES_FPS = (4, 2, 1)  # the fastest comes first, because it locates a change best
 _BESIDE_S = 0.6  # the most of each side that a change is compared with
@@ -22,7 +22,9 @@ _FAINT_ENDS = 1 / 6  # of a candidate's length, on each side
 # A logistic regression on the tuning videos of `cuts`, `cut_sweep` and `single_shots` gave these log odds.
 _PER_CONTRAST, _PER_STEADINESS, _BIAS = 1.2, 2.9, -2.4
 
-_WEAK, _SAME_COLOURS = 0.4, 0.2  # a probability and a distance; passing cars had up to 0.36 and 0.16
+_UNCERTAIN, _SAME_COLOURS = 0.75, 0.22  # a probability and a distance; a passing car had up to 0.68 and 0.18
+_DISSOLVE_SPEED, _WHIP_SPEED = 0.33, 1.2  # uncertain dissolves had up to 0.27, and whips from 1.7
+
 _UNPROPOSED = -1.9  # log odds of a place that no network has accepted
 _OTHER_COLOURS = 0.38  # the least distance across such a place
 _FOLLOWED = 0.25  # the correlation of detail above which motion or light explains it
@@ -44,7 +46,8 @@ class Content:
         self._rate_fps = rate_fps
         self._followed = {lag: _followed(tracks, lag) for lag in LAGS}
         self._lost = {lag: _lost(tracks, lag) for lag in LAGS}
-        self._in_view = tracks.in_view
+        self._in_view, self._motion = tracks.in_view, tracks.motion
+        self._is_grey = is_grey(thumbs)
 
     def weigh(self, candidate: Transition) -> Transition:
         """Make a gradual candidate more probable if its two sides are unrelated, and less so if they are not."""
@@ -56,9 +59,12 @@ class Content:
         return replace(candidate, probability=float(weighted / (weighted + 1 - candidate.probability)))
 
     def refutes(self, candidate: Transition) -> bool:
-        """Return whether a weak gradual candidate has the same colours on both sides, as when a car passes."""
-        is_weak = candidate.kind == "gradual" and candidate.probability < _WEAK
-        return is_weak and self._distance(candidate.start - 2, candidate.end + 1) < _SAME_COLOURS
+        """Return whether an uncertain gradual candidate is motion between equal colours, as when a car passes."""
+        if candidate.kind == "hard" or candidate.probability >= _UNCERTAIN or self._is_grey:
+            return False
+        speed = np.abs(self._motion[candidate.start : candidate.end]).sum(axis=2).mean()
+        has_same_colours = self._distance(candidate.start - 2, candidate.end + 1) < _SAME_COLOURS
+        return has_same_colours and bool(_DISSOLVE_SPEED < speed < _WHIP_SPEED)
 
     def passes(self, accepted: list[Transition]) -> list[Transition]:
         """Return the places of unrelated content in the shots that these transitions leave, weak ones too."""
