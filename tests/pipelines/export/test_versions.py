@@ -419,7 +419,7 @@ def test_a_clip_is_encoded_once_for_the_same_frames(root, monkeypatch):
     assert encodes("80%", quality="compact") == few
     assert encodes("80%", size=(32, 32)) == 0
     assert "compact" in (root / "shards/default/format.json").read_text()
-    with pytest.raises(DatasetError, match="one of high, compact"):
+    with pytest.raises(DatasetError, match="one of source, high, compact"):
         exported(root, quality="low")
 
 
