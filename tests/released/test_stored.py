@@ -94,6 +94,7 @@ def test_a_finished_job_run_again_changes_no_clip(place: Path) -> None:
     assert read_rows(Dataset(place / "dataset"), "default", ["clip_id", "keep"]).to_pylist() == verdicts.to_pylist()
 
 
+@pytest.mark.usefixtures("without_jump_cuts")
 def test_a_stopped_job_is_carried_on_and_keeps_what_it_had(place: Path) -> None:
     before, whole = clips(place / "stopped"), clips(place / "dataset")
     assert 0 < len(before) < len(whole)

@@ -75,6 +75,7 @@ def test_a_finished_job_decides_as_the_preset_does(place: Path, preset: str) -> 
 
 
 @matrix("resume")
+@pytest.mark.usefixtures("without_jump_cuts")
 def test_a_stopped_job_is_resumed_and_its_clips_are_not_dropped_for_newer_scores(place: Path, preset: str) -> None:
     out = place / "stopped"
     before = clip_ids(out)

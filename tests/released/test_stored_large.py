@@ -45,6 +45,7 @@ def test_its_shards_are_valid_and_a_new_export_has_the_same_samples(place: Path,
     assert of_shards(dataset / "shards/moving") == answers["shards"]
 
 
+@pytest.mark.usefixtures("without_jump_cuts")
 def test_its_unfinished_job_ends_as_it_did_in_the_release(place: Path, answers: dict[str, Any]) -> None:
     stopped = place / "stopped"
     assert len(answers["dataset"]["clips"]) < len(answers["stopped"]["clips"]) < len(answers["resumed"]["clips"])
