@@ -21,11 +21,11 @@ from av.video.stream import VideoStream
 from curation.clips._retag import retagged
 from curation.clips.check import check_clip
 from curation.clips.clip import ClipSpan, EncodedClip
-from curation.clips.encode import OUR_SPS_ID, Encoded, PieceEncoder, output_codec
+from curation.clips.encode import OUR_SPS_ID, Encoded, PieceEncoder, whole_clip_codec
 from curation.clips.keys import COPIED_CODECS
 from curation.clips.layout import Layout
 from curation.clips.mux import Sample, VideoTrack, encoded_track, write_mp4
-from curation.clips.quantizer import Quantizers, bits_per_pixel, coarsest_qp
+from curation.clips.quantizer import Quantizers, coarsest_qp_of
 from curation.clips.sound import Sound
 from curation.video import bitstream
 from curation.video.packed import relabelled
@@ -34,6 +34,7 @@ from curation.video.probe import VideoInfo
 logger = logging.getLogger(__name__)
 
 _FINEST_QP, _PSNR_DB = 18, 45.0  # a higher PSNR than that of an export, which may encode these frames again
+_SEAM_PACKETS = 2  # FFmpeg's parser marks a packet up to so many before the one whose counter restarts
 
 
 class ClipError(Exception):
@@ -59,11 +60,12 @@ class Job:
         """`given`: the frames that are shown, as a bool for each of the film; None where all are."""
         self.info, self.span, self.layout, self.index, self.stream = info, span, layout, index, stream
         self.given = given
-        self.codec = info.codec if layout.copied else output_codec(info.codec)
+        self.codec = info.codec if layout.copied else whole_clip_codec(info)
         self.last_rank = int(info.decode_rank[span.start_frame : span.end_frame].max())
         self._packets: dict[int, av.Packet] = {}  # by frame number, in decoding order
         self.failure: ClipError | None = None  # why the clip cannot be made, known before its end
         self.odd = False  # the copied packets are not what the film's index says, or are damaged
+        self._has_seam = False  # a packet is marked as damaged, perhaps only because two HLS segments meet there
         self._pieces: dict[int, list[Encoded]] = {start: [] for start, _ in layout.encoded}
         self._encoder: PieceEncoder | None = None
         self._next = layout.encoded[0][0] if layout.encoded else span.end_frame  # frame to encode next
@@ -88,7 +90,11 @@ class Job:
 
         `after_unlisted`: the packet before it is not in the film's index, so the run of packets is not whole.
         """
-        self.odd |= number in self._packets or (after_unlisted and bool(self._packets)) or packet.is_corrupt
+        self.odd |= number in self._packets or (after_unlisted and bool(self._packets))
+        if packet.is_corrupt and _ends_segment(self.info, number):
+            self._has_seam = True
+        elif packet.is_corrupt:
+            self.odd = True
         self._packets[number] = packet
 
     def encode(self, number: int, frame: VideoFrame) -> None:
@@ -113,7 +119,7 @@ class Job:
     def _encode(self, number: int, frame: VideoFrame) -> None:
         start, end = next((a, b) for a, b in self.layout.encoded if a <= number < b)
         if self._encoder is None:
-            coarsest = coarsest_qp(bits_per_pixel(self.info), *self.info.display_size)
+            coarsest = coarsest_qp_of(self.info)
             quantizers = Quantizers(_FINEST_QP, coarsest, _PSNR_DB) if coarsest else None
             self._encoder = PieceEncoder(self.info, self.codec, splice=self.layout.copied > 0, quantizers=quantizers)
             self._display_matrix = self._display_matrix or _display_matrix(frame)
@@ -177,7 +183,8 @@ class Job:
         # FFmpeg drops the key frame after a splice in HEVC where its count (POC) is that of one of ours that it still
         # holds. A broken link is to forget these, and so FFmpeg does, but too late if its parameter set equals ours.
         spliced = self.codec == "hevc" and layout.start < layout.copy_start < layout.end
-        problem = check_clip(data, info, span, layout.copy_start - layout.start + 1 if spliced else 1)
+        decoded = layout.copy_start - layout.start + 1 if spliced else 1
+        problem = check_clip(data, info, span, span.frames if self._has_seam else decoded)
         if problem is not None:
             raise ClipError("check_failed", f"{info.path}: frames {span.start_frame} to {span.end_frame}: {problem}")
         width, height = replace(info, width=track.template.width, height=track.template.height).display_size
@@ -286,6 +293,12 @@ class Job:
             if not all(any(bitstream.nal_type("hevc", nal) == kind for nal in nals) for kind in types):
                 nals = [*film, *(nal for nal in nals if bitstream.nal_type("hevc", nal) not in types)]
             sample.packet = _packet(bitstream.join(nals, size))
+
+
+def _ends_segment(info: VideoInfo, number: int) -> bool:
+    """Return whether a keyframe follows this frame's packet in MPEG-TS, whose counters may restart in each segment."""
+    packets_to_keys = info.decode_rank[info.keyframe] - info.decode_rank[number]
+    return info.container == "mpegts" and bool(((packets_to_keys > 0) & (packets_to_keys <= _SEAM_PACKETS)).any())
 
 
 def _packet(data: bytes) -> av.Packet:

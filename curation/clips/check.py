@@ -1,20 +1,29 @@
 """Reads a finished clip back: are its frames the planned ones, at the planned times, and does it start decodable?"""
 
 import io
+from typing import NamedTuple
 
 import av
 import numpy as np
-from av.video.frame import VideoFrame
 
 from curation.clips.clip import ClipSpan
 from curation.video.order import OrderCheck, corrected_times
 from curation.video.probe import VideoInfo
 
 
+class _Decoded(NamedTuple):
+    """What is checked of a frame. The frames of a whole clip would not fit into memory."""
+
+    pts: int | None
+    size: tuple[int, int]
+    is_corrupt: bool
+
+
 def check_clip(data: bytes, info: VideoInfo, span: ClipSpan, decoded: int = 1) -> str | None:
     """What is wrong with the clip of `span`, or None.
 
     Reads every packet. Decodes the first `decoded` frames only, unless the order of its times is suspect.
+    If these are all of its frames, none may be damaged.
     """
     try:
         with av.open(io.BytesIO(data), "r", format="mp4") as container:
@@ -22,7 +31,7 @@ def check_clip(data: bytes, info: VideoInfo, span: ClipSpan, decoded: int = 1) -
             clip, film = stream.time_base, info.time_base
             assert clip is not None
             size = stream.codec_context.width, stream.codec_context.height
-            frames, times, order = list[VideoFrame](), [], OrderCheck(stream.codec_context)
+            frames, times, order = list[_Decoded](), [], OrderCheck(stream.codec_context)
             # The headers of MPEG-4 do not show a packed stream, and it decodes quickly.
             may_be_packed = stream.codec_context.name == "mpeg4" and stream.codec_context.has_b_frames
             for packet in container.demux(stream):
@@ -30,7 +39,8 @@ def check_clip(data: bytes, info: VideoInfo, span: ClipSpan, decoded: int = 1) -
                     times.append(packet.pts)
                     order.see(packet, packet.pts)
                 if len(frames) < decoded:
-                    frames += stream.codec_context.decode(packet if packet.size else None)
+                    for frame in stream.codec_context.decode(packet if packet.size else None):
+                        frames.append(_Decoded(frame.pts, (frame.width, frame.height), frame.is_corrupt))
         if (order.suspect or may_be_packed) and _is_out_of_order(data):
             return "its frame times are not in the order in which its frames are shown"
     except (av.error.FFmpegError, IndexError) as error:
@@ -45,7 +55,9 @@ def check_clip(data: bytes, info: VideoInfo, span: ClipSpan, decoded: int = 1) -
         return "frame times differ from the source's"
     if [frame.pts for frame in frames[:decoded]] != shown[:decoded].tolist():
         return f"the first {decoded} frames do not all decode"
-    if any((frame.width, frame.height) != size for frame in frames):
+    if decoded == span.frames and any(frame.is_corrupt for frame in frames):
+        return "a frame is damaged"
+    if any(frame.size != size for frame in frames):
         return f"its frames are not all {size[0]}x{size[1]}, as its header says"
     return None
 

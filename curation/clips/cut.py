@@ -18,7 +18,7 @@ from av.video.frame import VideoFrame
 
 from curation.clips.assemble import ClipError, Job
 from curation.clips.clip import MODES, ClipFailure, ClipSpan, EncodedClip, Mode
-from curation.clips.encode import keeps_pixels, output_codec
+from curation.clips.encode import keeps_pixels, whole_clip_codec
 from curation.clips.keys import SPLICED_CODECS, entry_frames
 from curation.clips.layout import Layout, exact_layout, keyframe_layout, smart_layout
 from curation.clips.pictures import Pictures, telecined_pictures
@@ -30,6 +30,7 @@ from curation.video.probe import VideoInfo, open_with_audio, packets_of
 from curation.video.telecine import Weaver
 
 _SKIPPING_CODECS = ("h264", "hevc")  # whose decoders may be told by the packet what to leave out
+_LEAST_COPIED, _LEAST_COPIED_HEVC = 0.25, 0.5  # fraction of a clip's frames; x265 is slower than libvpx
 _SEEK_OVER_FRAMES = 2000  # reading fewer takes no time worth saving
 _RUN_UP_FRAMES = 1000  # of a second try: several GOPs, and little enough for a video with many damaged clips
 _SOUND_LAG_S = 5  # sound that lies this far behind its picture in the file is given up
@@ -73,11 +74,13 @@ def _layouts(info: VideoInfo, spans: Sequence[ClipSpan], mode: Mode) -> list[Lay
         return [keyframe_layout(span, info, entries) for span in spans]
     can_splice = info.codec in SPLICED_CODECS and keeps_pixels(info)
     layouts = [smart_layout(span, info, entries, can_splice) for span in spans]
-    if output_codec(info.codec) == info.codec:
+    if whole_clip_codec(info) == info.codec:
         return layouts
-    # The film's encoder (libvpx) is slower than the one of whole clips: with little to copy, copying costs more.
+    # The film's encoder (libvpx, x265) is slower than the one of whole clips: with little to copy, copying costs more.
+    least = _LEAST_COPIED_HEVC if info.codec == "hevc" else _LEAST_COPIED
     return [
-        each if 4 * each.copied >= each.end - each.start else exact_layout(each.start, each.end) for each in layouts
+        each if each.copied >= least * (each.end - each.start) else exact_layout(each.start, each.end)
+        for each in layouts
     ]
 
 

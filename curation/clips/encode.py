@@ -26,7 +26,7 @@ from av.video.format import VideoFormat
 from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import ColorRange
 
-from curation.clips.quantizer import Quantizers
+from curation.clips.quantizer import Quantizers, coarsest_qp_of
 from curation.video.color import BT709, Color, interpreted, is_yuv, to_yuv
 from curation.video.fields import Deinterlacer
 from curation.video.planes import stored_planes
@@ -65,6 +65,13 @@ class Encoded:
 def output_codec(codec: str) -> str:
     """The codec that whole clips are re-encoded to: the film's own where clips play everywhere, else H.264."""
     return codec if codec in ("h264", "hevc") else "h264"
+
+
+def whole_clip_codec(info: VideoInfo) -> str:
+    """Return `output_codec`, but H.264 for web video in 8-bit HEVC: x265 takes 5 to 10 times as long as x264."""
+    if info.bit_depth == 8 and coarsest_qp_of(info):
+        return "h264"
+    return output_codec(info.codec)
 
 
 _LIBRARIES = {"h264": "libx264", "hevc": "libx265", "vp9": "libvpx-vp9"}

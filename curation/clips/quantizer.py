@@ -60,6 +60,11 @@ def coarsest_qp(source_bits_per_pixel: float | None, width: int, height: int) ->
     return None
 
 
+def coarsest_qp_of(info: "VideoInfo") -> int | None:
+    """Return `coarsest_qp` of a source video."""
+    return coarsest_qp(bits_per_pixel(info), *info.display_size)
+
+
 def _sampled_dct(luma: np.ndarray) -> np.ndarray:
     """Return the DCT of some blocks. They lie across the source's own, whose coefficients are quantized already."""
     windows = np.lib.stride_tricks.sliding_window_view(luma, (_BLOCK_PX, _BLOCK_PX))

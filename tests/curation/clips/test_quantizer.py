@@ -49,8 +49,21 @@ def test_edges_of_web_video_take_fewer_bytes(tmp_path: Path, monkeypatch: pytest
     source = footage(SCALED, f"{WEB} {codec}")
     clip = middle_clip(source, tmp_path)
     assert psnr_db(lumas(clip.data)[:6], lumas(source)[2:8]) > 44
-    monkeypatch.setattr(assemble, "coarsest_qp", lambda *_: None)
+    monkeypatch.setattr(assemble, "coarsest_qp_of", lambda *_: None)
     assert len(clip.data) < 0.9 * len(middle_clip(source, tmp_path).data)
+
+
+@pytest.mark.parametrize(
+    ("options", "codec"), [("", "h264"), ("-pix_fmt yuv420p10le", "hevc"), ("-crf 6", "hevc")], ids=str
+)
+def test_web_video_in_hevc_becomes_h264_where_little_can_be_copied(tmp_path: Path, options: str, codec: str) -> None:
+    x265 = "-c:v libx265 -preset ultrafast -x265-params log-level=none:open-gop=0"
+    (tmp_path / "source.mp4").write_bytes(footage(SCALED, f"{WEB} {x265} {options}"))
+    info = probe(tmp_path / "source.mp4")
+    spans = [ClipSpan(int(info.pts[start]), int(info.pts[end]), start, end, 0) for start, end in ((1, 9), (14, 23))]
+    little, much = cut_clips(info, spans)
+    assert (little.codec, little.copied_s > 0) == (codec, codec == "hevc")
+    assert (much.codec, much.copied_s > 0) == ("hevc", True)
 
 
 def test_the_edges_of_one_clip_may_differ_in_their_qp(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
