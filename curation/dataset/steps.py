@@ -9,6 +9,7 @@ One worker runs all steps of a video, unless the driver has said that workers ar
 import functools
 import hashlib
 import json
+import shutil
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
@@ -37,6 +38,7 @@ _ARRAYS = pa.schema(
     }
 )
 _ARRAYS_AT_ONCE = 16  # small batches reuse their memory; a whole range's would be mapped anew, which takes longer
+_SPARE_BYTES = 10 << 30  # of a disk, which are left to the clips
 _T = TypeVar("_T")
 
 
@@ -116,6 +118,12 @@ class Steps:
             with suppress(CannotSave):  # they can be decoded again
                 self.save_arrays(name, self._held.pop(name))
 
+    def spill(self, name: str, arrays: Arrays) -> None:
+        """Save arrays that memory cannot hold, unless there is no storage or little space. They can be made again."""
+        with suppress(CannotSave), saving():
+            if self.storage is not None and _has_spare_space(self.storage):
+                self.save_arrays(name, arrays)
+
     def save_arrays(self, name: str, arrays: Arrays) -> None:
         if self.storage is None:
             self.hold(name, arrays)
@@ -191,6 +199,10 @@ def discard_steps(storage: Storage, uris: Iterable[str] | None = None) -> None:
     elif there := set(storage.folders(FOLDER)):
         for name in there.intersection(map(_digest, uris)):
             storage.remove_tree(f"{FOLDER}/{name}")
+
+
+def _has_spare_space(storage: Storage) -> bool:
+    return not storage.is_local or shutil.disk_usage(storage.path()).free > _SPARE_BYTES
 
 
 @functools.cache

@@ -26,6 +26,7 @@ from curation.video.telecine import Cadence, Field
 from curation.video.window import Window
 
 _Observer = Callable[[int, VideoFrame], None]
+_SAVED_FROM_PX = 640 * 360  # what is kept has one size for all videos, and a smaller one is quickly decoded again
 
 
 @dataclass
@@ -146,14 +147,16 @@ class _Shots:
         found.damaged = sorted(number for number in frames.damaged if number in part)
         found.sizes = {number: size for number, size in frames.decoded_sizes.items() if number in part}
         found.combed = {number: first for number, first in watch.found().items() if number in part}
-        if self._keeps(part):
+        if self._fits_memory(part):
             self._steps.hold(name, frames.kept | overview.kept)
+        elif self._keeps(part):
+            self._steps.spill(name, frames.kept | overview.kept)
         self._steps.save_arrays(f"{name}-spread", {"spread": overview.spread})
         self._spread[name] = overview.spread
         return found
 
     def _decoded_again(self, part: Range, stop: int) -> Arrays:
-        """What a range kept before its worker died, up to this frame. Only the same pass gives the same pixels."""
+        """What a range kept, up to this frame, if that was lost. Only the same pass gives the same pixels."""
         frames, overview, keep = self._new_pass(part)
         with frames.observed([keep]), suppress(CannotDecode):
             for first, end in part.windows(self.spans.windows()):
@@ -184,7 +187,13 @@ class _Shots:
         """Whether the scores use frames of this pass; else they decode the range again."""
         if not self._is_split:
             return True
-        return self._how.detector.name == "cascade" and not self.info.format_runs and part.stop <= self._kept_frames
+        is_worth_saving = self.info.width * self.info.height >= _SAVED_FROM_PX
+        sees_all = self._how.detector.name == "cascade" and not self.info.format_runs
+        return sees_all and (is_worth_saving or part.stop <= self._kept_frames)
+
+    def _fits_memory(self, part: Range) -> bool:
+        """Whether the frames of this range stay in memory until its clips are made."""
+        return self._keeps(part) and (not self._is_split or part.stop <= self._kept_frames)
 
     @cached_property
     def _kept_frames(self) -> int:

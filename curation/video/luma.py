@@ -18,8 +18,8 @@ from curation.video.probe import VideoInfo
 _DETAIL_PX = 512 * 288  # the text detector finds letters of 3 % of the height; at 384x216 it misses them
 _SOURCE_FRAMES = 48
 _DETAIL_FRAMES = 120  # bounds the memory of clips longer than a minute
-_KEPT_BYTES = 352 << 20  # ten minutes at 30 fps; the rest of a longer video is decoded again
-KEPT_UP_TO_S = 900  # a longer video would be decoded again for the most part, so nothing of it is kept
+_KEPT_BYTES = 352 << 20  # ten minutes at 30 fps; the rest of a longer video does not stay in memory
+KEPT_UP_TO_S = 900  # of a longer video, memory would hold only a small part, so it holds none of its ranges
 MAX_RUN_FRAMES = 2400  # 22 MB
 _LINES = 24  # rows and columns of a 2 fps frame; at 1080p they add a sixth to `_KEPT_BYTES`
 _FULL_RANGE = np.clip((np.arange(256) - 16) * 255 / 219, 0, 255).round().astype(np.uint8)
@@ -45,7 +45,7 @@ class SourceLuma:
         self._info, self._size = info, _detail_size(info)
         self._stride = max(round(info.nominal_rate / 2), math.ceil(info.frames / _SOURCE_FRAMES))
         self._on_grid = set() if grid_pts is None else set(np.searchsorted(info.pts, grid_pts).tolist())
-        self._room = 0 if grid_pts is None or info.duration_s > KEPT_UP_TO_S else _KEPT_BYTES
+        self._room = 0 if grid_pts is None else _KEPT_BYTES
         self.spread: dict[int, NDArray[np.uint8]] = {}
         self.detail: dict[int, NDArray[np.uint8]] = {}
         self.run: dict[int, NDArray[np.uint8]] = {}

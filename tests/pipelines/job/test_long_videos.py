@@ -151,6 +151,20 @@ def steps_run(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return names
 
 
+@pytest.fixture
+def decoded(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The numbers of the frames that were decoded for cuts and scores."""
+    numbers, decode = list[int](), video_frames.decode
+
+    def counted(*arguments: Any, **options: Any) -> Iterator[Any]:
+        for number, frame in decode(*arguments, **options):
+            numbers.append(number)
+            yield number, frame
+
+    monkeypatch.setattr(video_frames, "decode", counted)
+    return numbers
+
+
 def test_ranges_depend_on_keyframes_and_on_what_is_wanted(video: Path, tmp_path: Path) -> None:
     info = probe(video)
     assert [each.first for each in split(info, [(0, 960)], LENGTH)] == [0, *EDGES]
@@ -191,17 +205,9 @@ def test_a_cut_a_fade_and_a_flash_are_at_the_edges(whole: Dataset) -> None:
 
 @pytest.mark.parametrize("number", [1, 3])
 def test_ranges_give_the_dataset_of_the_whole_show_progress_and_decode_only_overlaps_twice(
-    video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
+    video: Path, whole: Dataset, tmp_path: Path, decoded: list[int], number: int
 ) -> None:
-    decoded, decode, seen = list[int](), video_frames.decode, list[tuple[int, int]]()
-
-    def counted(*arguments: Any, **options: Any) -> Iterator[Any]:
-        for place, frame in decode(*arguments, **options):
-            decoded.append(place)
-            yield place, frame
-
-    monkeypatch.setattr(video_frames, "decode", counted)
-    workers = Workers(number)
+    workers, seen = Workers(number), list[tuple[int, int]]()
     dataset = run(spec_of(video, tmp_path / "out"), workers, show=lambda now: seen.append((now.bytes_done, now.clips)))
     assert stored(dataset) == stored(whole)
     assert number == 1 or sum("(cuts-" in item for item in workers.items) > 1
@@ -210,6 +216,17 @@ def test_ranges_give_the_dataset_of_the_whole_show_progress_and_decode_only_over
     assert done == sorted(done)
     assert np.unique(done) / video.stat().st_size == pytest.approx(DONE, abs=0.01)
     assert seen[-1][1] == whole.clips().num_rows
+
+
+@pytest.mark.parametrize("has_space", [True, False])
+def test_a_video_too_long_for_memory_is_decoded_again_only_on_a_full_disk(
+    video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, decoded: list[int], has_space: bool
+) -> None:
+    monkeypatch.setattr("curation.video.luma.KEPT_UP_TO_S", 0)
+    monkeypatch.setattr(source_shots, "_SAVED_FROM_PX", 0)
+    monkeypatch.setattr("curation.dataset.steps._SPARE_BYTES", 0 if has_space else 2**60)
+    assert stored(run(spec_of(video, tmp_path / "out"), 1)) == stored(whole)
+    assert (len(decoded) == 960 + len(EDGES) * 2 * 192) == has_space
 
 
 @pytest.mark.parametrize(
