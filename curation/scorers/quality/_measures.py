@@ -18,6 +18,8 @@ _FRAMES = 5
 _MOST_ENLARGED = 1.7  # at 2, crisp renderings of 128 px count as blurred; at 1.5, a blurred test video of 144p does not
 _SHAKE_S = 6.0  # from the middle of a clip
 _STILL_AGREEMENT = 0.5  # in a still image, most corners move together
+_STILL_LEVELS, _NEW_SLIDE_LEVELS = 3, 30  # over `_SLOW_GAP`, tuning stills changed by under 2 levels, or by over 45
+_SLOW_GAP = 6  # frames at 2 fps
 _STEADY = 0.3  # percent of the frame; less is not examined further
 _FAST_PAN = 50.0  # percent of the frame in a second; the shaky tuning clips above the limit of `clean` have up to 41
 _PAN_S = 0.4  # over which a pan keeps its direction, and shake does not
@@ -64,7 +66,18 @@ def slideshow(frames: Luma) -> float:
     """Fraction of the time in which the clip is a still image, also one that is panned or zoomed. Needs two frames."""
     gap = min(2, len(frames) - 1)
     starts = evenly(np.arange(len(frames) - gap), 4)
-    return float(np.mean([_unexplained(cv2.pyrDown(frames[k]), cv2.pyrDown(frames[k + gap])) < 3 for k in starts]))
+
+    def change(first: int, apart: int) -> float:
+        return _unexplained(cv2.pyrDown(frames[first]), cv2.pyrDown(frames[first + apart]))
+
+    def is_still(start: int) -> bool:
+        if change(start, gap) >= _STILL_LEVELS:
+            return False
+        # Clouds, or a person who stands still, change too little in a second.
+        longer = min(_SLOW_GAP, len(frames) - 1)
+        return not _STILL_LEVELS <= change(min(start, len(frames) - 1 - longer), longer) < _NEW_SLIDE_LEVELS
+
+    return float(np.mean([is_still(start) for start in starts]))
 
 
 def shake(frames: Luma, rate_fps: float) -> float:
