@@ -1,4 +1,4 @@
-"""Videos of clips as they are exported, made when a page asks for them."""
+"""Videos of clips as they are exported, or in a codec that a browser plays, made when a page asks for them."""
 
 import asyncio
 from collections import OrderedDict
@@ -31,6 +31,7 @@ class DeliveredVideos:
         """
         key = dataset.storage.uri, row["clip_id"], delivery
         if key in self._kept:
+            self._kept.move_to_end(key)
             return self._kept[key]
         async with self._turn:
             if key not in self._kept and not await request.is_disconnected():

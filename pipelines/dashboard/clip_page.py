@@ -1,5 +1,6 @@
 """A clip's own page: the film, every score, why it is kept or dropped, where it came from, what lies around it."""
 
+import json
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -169,7 +170,7 @@ def _players(row: dict[str, Any], address: str) -> None:
 
     def player(label: str, which: str) -> None:
         video = ui.element("video").props(f'controls muted loop autoplay playsinline aria-label="{label}"')
-        video.props(f'src="{address}.mp4?{which}"')
+        video.props[":src"] = f"playable({json.dumps(f'{address}.mp4?{which}')})"  # of static/page.js
         if has_thumbnail(row):
             video.props(f'poster="{address}.jpg?{which}"')
 

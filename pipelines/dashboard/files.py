@@ -8,8 +8,9 @@ plain name of a tar that lies in the media folder of the dataset, or of a part t
 import os
 import re
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any
 
 import pyarrow as pa
@@ -34,6 +35,7 @@ from pipelines.catalog.tables.media import KeyFrame, clip_thumbnail
 from pipelines.catalog.words.display import Part, delivered_thumbnail, part_of
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.dashboard._delivered_media import DeliveredVideos
+from pipelines.dashboard._playable import Read, plain_codec
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_file
@@ -42,8 +44,7 @@ from pipelines.dashboard.view import read_view
 _MEDIA = re.compile(r"(\d+/)*[A-Za-z0-9][A-Za-z0-9_.-]*\.tar")
 _RANGE = re.compile(r"bytes=(\d*)-(\d*)")
 _CHUNK = 1 << 20
-_Read = Callable[[int, int], bytes]
-"""So many bytes from an offset."""
+_KNOWN_CODECS = 10_000  # a player asks for each clip in several ranges
 _Planned = tuple[OpenDataset, dict[str, Any], Delivery]
 
 
@@ -98,6 +99,22 @@ def routes(registry: Registry) -> APIRouter:
         where, found = row(name, clip_id, place)
         return found["media_offset"] is None and clip_id in where.snapshot.edits.corrected
 
+    @lru_cache(_KNOWN_CODECS)
+    def codec_of(name: str, clip_id: str, place: int | None, size: int) -> str | None:
+        """The `size` tells a clip from an earlier one with its id, such as that of a deleted job."""
+        return plain_codec(*_member(*row(name, clip_id, place), "media"))
+
+    def needs_encoding(name: str, clip_id: str, place: int | None, plays: str | None) -> bool:
+        if is_recut(name, clip_id, place):
+            return True
+        if plays is None:
+            return False
+        try:
+            size = row(name, clip_id, place)[1]["media_size"]
+            return codec_of(name, clip_id, place, size) not in plays.split(",")
+        except FileNotFoundError:  # it has moved, and `planned` finds it
+            return True
+
     @router.get("/d/{name}/clip/{clip_id}.mp4")
     async def clip(
         request: Request,
@@ -107,9 +124,13 @@ def routes(registry: Registry) -> APIRouter:
         delivery: str = "",
         crop_limit: float | None = None,
         part: Part = "delivered",
+        plays: str | None = None,
     ) -> Response:
-        """The stored clip; with `delivery`, whose value only tells a browser's cache of a change, its `part`."""
-        if not delivery and not await run_in_threadpool(is_recut, name, clip_id, place):
+        """The stored clip; with `delivery`, whose value only tells a browser's cache of a change, its `part`.
+
+        With `plays`, the codecs that the browser decodes in 8-bit 4:2:0, any other stored clip comes as H.264.
+        """
+        if not delivery and not await run_in_threadpool(needs_encoding, name, clip_id, place, plays):
             return await run_in_threadpool(piece, request, name, clip_id, place, "media", "video/mp4")
         where, found, plan = await run_in_threadpool(
             planned, name, clip_id, place, crop_limit, part if delivery else "stored"
@@ -200,7 +221,7 @@ def _piece(request: Request, where: OpenDataset, row: dict[str, Any], what: str,
     return ranged(request, size, f"{row['clip_id']}-{what}", kind, read)
 
 
-def _member(where: OpenDataset, row: dict[str, Any], what: str) -> tuple[int, _Read]:
+def _member(where: OpenDataset, row: dict[str, Any], what: str) -> tuple[int, Read]:
     """The size of a stored clip or thumbnail, and what reads it."""
     name, offset, size = row["media_file"], row[f"{what}_offset"], row[f"{what}_size"]
     if not name or not size or offset is None or offset < 0 or size < 0:
@@ -216,7 +237,7 @@ def _member(where: OpenDataset, row: dict[str, Any], what: str) -> tuple[int, _R
     return size, lambda at, count: storage.read_range(path, offset + at, count)
 
 
-def ranged(request: Request, size: int, tag: str, kind: str, read: _Read) -> Response:
+def ranged(request: Request, size: int, tag: str, kind: str, read: Read) -> Response:
     """Answer with the range of `size` bytes that the request asks for. `tag` names their content."""
     first, last, partial = _asked(request.headers.get("range"), size)
     headers = {

@@ -15,6 +15,7 @@ from pipelines.catalog.decisions.splits import splits_of
 from pipelines.catalog.tables.media import clip_media
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import drawn_mask, for_player
+from pipelines.dashboard._playable import plain_codec
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.plan import ExportPlan, Planned
 from pipelines.trainers.run import Order, preview
@@ -111,10 +112,11 @@ class Preview:
         return urlencode(view)
 
     def video(self, file: File) -> bytes:
-        """The mp4 as the export writes it, unless it is a copy in a codec that browsers lack. Raises CannotDecode."""
+        """The mp4 as the export writes it, unless it is a copy in a format that browsers lack. Raises CannotDecode."""
         model = self.plan.model
         delivery = file.clip.delivery(model, TRAINERS[self.order.trainer].audio(model))
         delivery = replace(delivery, pieces=delivery.pieces[file.number : file.number + 1])
-        if model is None and delivery.stored.codec != "h264":
+        stored = clip_media(self.dataset, file.clip.row)
+        if model is None and plain_codec(len(stored), lambda at, count: stored[at : at + count]) != "h264":
             delivery = for_player(delivery)
-        return render(clip_media(self.dataset, file.clip.row), delivery)
+        return render(stored, delivery)

@@ -1,9 +1,13 @@
+import { playable } from "./playable.js";
+
+globalThis.playable = playable; // for the players of a clip's page, whose attributes Vue evaluates
+
 // A clip plays while the pointer is over it or the keyboard's focus is on it; its video is asked for then, not before.
 const card = (event) => (event.target instanceof Element ? event.target.closest("a.clip") : null);
 const start = (event) => {
   const video = card(event)?.querySelector("video");
   if (!video) return;
-  if (!video.src) video.src = video.dataset.src;
+  if (!video.src) video.src = playable(video.dataset.src);
   video.play().catch(() => {});
 };
 const stop = (event) => {

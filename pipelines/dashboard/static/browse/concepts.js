@@ -2,7 +2,7 @@
 import { $, options } from "../dom.js";
 import { SETTINGS } from "../settings.js";
 import { forTarget } from "./edits.js";
-import { media, params, request } from "./links.js";
+import { media, params, request, videoLink } from "./links.js";
 import { allowed, send, settled } from "./saving.js";
 import { whenScored } from "./scoring.js";
 import { selectedCount } from "./selection.js";
@@ -22,7 +22,7 @@ let answering = 0; // answers that are on their way
 let ranked = null; // the listing in the grid, and the answers that it was made with
 
 function ask(clip) {
-  const video = $("concept-clip"), source = clip && media(clip, "mp4");
+  const video = $("concept-clip"), source = clip && videoLink(clip);
   asking = clip;
   if (source === video.getAttribute("src")) return;
   clearTimeout(seenTimer);

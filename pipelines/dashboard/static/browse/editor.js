@@ -2,7 +2,7 @@
 import { clamp } from "../clamp.js";
 import { $, element } from "../dom.js";
 import { SETTINGS } from "../settings.js";
-import { media, request } from "./links.js";
+import { media, request, videoLink } from "./links.js";
 import { inOrder, steps } from "./order.js";
 import { drawRectangle, forgetDragged } from "./rectangle.js";
 import { allowed, queue, refreshed, send, sendAndShow } from "./saving.js";
@@ -92,7 +92,7 @@ export function closeFootage() {
 export function showVideo() {
   const clip = clips[opened];
   if (clip?.id !== openedId) return; // its tile is on its way
-  const src = showsStored ? `${SETTINGS.link}/clip/${clip.id}.mp4?${footage.stored}` : media(clip, "mp4");
+  const src = showsStored ? `${SETTINGS.link}/clip/${clip.id}.mp4?${footage.stored}` : videoLink(clip);
   if (player.getAttribute("src") !== src) {
     Object.assign(player, { poster: clip.image && !showsStored ? media(clip, "jpg") : "", src });
     $("stage").classList.add("loading");

@@ -1,6 +1,8 @@
+import { playable } from "../playable.js";
 import { SETTINGS } from "../settings.js";
 
 export const media = (clip, kind) => `${SETTINGS.link}/clip/${clip.id}.${kind}?place=${clip.place}${clip.media ?? ""}`;
+export const videoLink = (clip) => playable(media(clip, "mp4"));
 export const thumbnail = (clip) => media(clip, "jpg") + (clip.frame && clip.frame !== "middle" ? `&frame=${clip.frame}` : ""); // of a search, the frame that matched
 export const params = () => new URLSearchParams(location.search);
 export const decisionParams = () => new URLSearchParams([...params()].filter(([key]) => key === "decision" || key === "rules"));

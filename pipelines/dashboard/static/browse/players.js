@@ -1,6 +1,6 @@
 // The Review page's videos, which all play at once, and the marks of where and when to look in them.
 import { element } from "../dom.js";
-import { media } from "./links.js";
+import { videoLink } from "./links.js";
 import { clips, grid } from "./state.js";
 import { onTile } from "./tiles.js";
 
@@ -33,7 +33,7 @@ function addPlayer(tile, clip) {
   players.set(tile, video);
   loading = loading.then(async () => {
     if (!video.isConnected) return;
-    const file = await (await fetch(media(onTile(clip), "mp4"))).blob();
+    const file = await (await fetch(videoLink(onTile(clip)))).blob();
     if (video.isConnected) video.src = URL.createObjectURL(file);
   }).catch(video.onerror);
 }

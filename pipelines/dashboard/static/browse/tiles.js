@@ -1,7 +1,7 @@
 // The Browse page's grid: a tile for each clip, and the video that plays in one of them.
 import { $, element } from "../dom.js";
 import { emit } from "./events.js";
-import { isReview, media, thumbnail } from "./links.js";
+import { isReview, thumbnail, videoLink } from "./links.js";
 import { isSelected } from "./selection.js";
 import { clips, grid, view } from "./state.js";
 import { hasFailed, textOf } from "./unsaved.js";
@@ -90,7 +90,7 @@ export function play(tile) {
   preview.load();
   for (const part of $("timeline").querySelectorAll("a")) part.classList.toggle("here", part.dataset.clip === tile?.dataset.clip);
   if (!tile) return;
-  preview.src = media(clips[tile.dataset.index], "mp4");
+  preview.src = videoLink(clips[tile.dataset.index]);
   tile.querySelector(".tags").before(preview);
   preview.play().catch(() => {});
 }

@@ -1,4 +1,6 @@
 // A video is fetched and plays while it is on screen.
+import { playable } from "../playable.js";
+
 const TINY_PX = 96;
 
 const watcher = new IntersectionObserver((entries) => {
@@ -7,7 +9,7 @@ const watcher = new IntersectionObserver((entries) => {
       video.pause();
       continue;
     }
-    if (!video.src) video.src = video.dataset.src;
+    if (!video.src) video.src = playable(video.dataset.src) + (video.dataset.start ? `#t=${video.dataset.start}` : "");
     video.play().catch(() => {});
   }
 });
