@@ -1,8 +1,9 @@
 #!/bin/sh
 # Installs the system packages that the tests need (ffmpeg, a second decoder beside the project's own; Chromium, for the
 # pages and for playing clips; Prometheus, for the dashboard of numbers; systemd, to check its units; ip and nft, for
-# hosts and their firewalls), where it can: as root on a Debian or Ubuntu machine. Elsewhere it says what to install and
-# goes on; the tests that need it say so too. With the argument `long`, it adds Slurm and faketime for `make test-long`.
+# hosts and their firewalls; nginx, as a proxy), where it can: as root on a Debian or Ubuntu machine. Elsewhere it says
+# what to install and goes on; the tests that need it say so too. With the argument `long`, it adds Slurm and faketime
+# for `make test-long`.
 set -eu
 missing=""
 command -v ffmpeg >/dev/null 2>&1 || missing="ffmpeg"
@@ -10,6 +11,7 @@ command -v chromium-headless-shell >/dev/null 2>&1 || command -v chromium >/dev/
     missing="$missing chromium-headless-shell fonts-dejavu-core"
 command -v prometheus >/dev/null 2>&1 || missing="$missing prometheus"
 command -v systemd-analyze >/dev/null 2>&1 || missing="$missing systemd"
+command -v nginx >/dev/null 2>&1 || [ -x /usr/sbin/nginx ] || missing="$missing nginx"
 command -v ip >/dev/null 2>&1 || missing="$missing iproute2"
 command -v nft >/dev/null 2>&1 || missing="$missing nftables"
 [ "${1:-}" != long ] || command -v slurmctld >/dev/null 2>&1 || missing="$missing slurmctld slurmd slurm-client munge"

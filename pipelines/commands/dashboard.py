@@ -2,23 +2,34 @@
 
 import socket
 import sys
+from functools import partial
+from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import click
 
 from pipelines.catalog.dataset import Dataset
+from pipelines.commands._access import open_tokens, public_url_option
+
+if TYPE_CHECKING:
+    from pipelines.dashboard.proxy import PublicUrl
 
 
 @click.command("dashboard")
 @click.argument("datasets", nargs=-1, required=True, metavar="DATASET|RUN...")
 @click.option("--port", type=click.IntRange(0, 65535), default=8080, show_default=True, help="0: any free port.")
 @click.option("--all-clips", is_flag=True, hidden=True, help="No effect: the pages always see all clips.")
-def dashboard_command(datasets: tuple[str, ...], port: int, all_clips: bool = False) -> None:
+@public_url_option
+def dashboard_command(
+    datasets: tuple[str, ...], port: int, all_clips: bool = False, public: "PublicUrl | None" = None
+) -> None:
     """Serve a page on which the thresholds of each DATASET are chosen, saved and exported.
 
     A RUN is the output folder or URL of `clipmill train`. It gets a live page, and its datasets are shown too.
 
     It listens on 127.0.0.1 only. From elsewhere, forward the port: ssh -L 8080:127.0.0.1:8080 HOST
+
+    Behind a proxy, give --public-url, and log in with a token of `clipmill token make`.
     """
     from pipelines.dashboard.run_page.folder import is_run
 
@@ -33,6 +44,12 @@ def dashboard_command(datasets: tuple[str, ...], port: int, all_clips: bool = Fa
         if said is not None:
             click.echo(f"error: {said}", err=True)
             sys.exit(2)
+    guard = None
+    if public is not None:
+        from pipelines.service.login import require_login
+
+        tokens = open_tokens(f"{public} can be reached from other machines")
+        guard = partial(require_login, tokens=tokens, https=public.is_https)
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -45,6 +62,8 @@ def dashboard_command(datasets: tuple[str, ...], port: int, all_clips: bool = Fa
     from pipelines.dashboard.server import serve  # takes seconds, for which nobody waits to be refused
 
     first_page = f"r/{quote(next(iter(Runs(runs).listed())))}" if datasets[0] in runs else ""
-    address = f"http://127.0.0.1:{port}/{first_page}   (Ctrl-C ends it)"
+    local = f"http://127.0.0.1:{port}/"
+    address = f"{public}/{first_page}   through a proxy to {local}" if public else local + first_page
+    announce = partial(click.echo, f"{address}   (Ctrl-C ends it)")
     roots = [dataset for dataset in datasets if dataset not in runs]
-    serve(roots, port=port, all_clips=all_clips, on_listening=lambda: click.echo(address), runs=runs)
+    serve(roots, port=port, all_clips=all_clips, on_listening=announce, runs=runs, public=public, guard=guard)

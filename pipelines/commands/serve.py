@@ -3,14 +3,19 @@
 import socket
 import ssl
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from curation.fetch.path_option import LocalPath
+from pipelines.commands._access import open_tokens, public_url_option
 from pipelines.commands._ray_dashboard import use_dashboard
 from pipelines.commands.cluster import cluster_command as cluster_command  # its place in releases
 from pipelines.commands.curate import refuse
 from pipelines.job.cluster.ray_jobs import DEFAULT_ADDRESS
+
+if TYPE_CHECKING:
+    from pipelines.dashboard.proxy import PublicUrl
 
 _SETTINGS = {"help_option_names": ["-h", "--help"]}
 
@@ -30,9 +35,8 @@ _SETTINGS = {"help_option_names": ["-h", "--help"]}
 @click.option("--port", type=click.IntRange(0, 65535), default=8080, show_default=True, help="0: any free port.")
 @click.option("--certificate", type=LocalPath(exists=True, path_type=Path), help="For https: PEM file of the chain.")
 @click.option("--key", type=LocalPath(exists=True, path_type=Path), help="For https: PEM file of the private key.")
-@click.option(
-    "--require-token", is_flag=True, help="Require a token on 127.0.0.1 too: on a shared machine, or behind a proxy."
-)
+@click.option("--require-token", is_flag=True, help="Require a token on 127.0.0.1 too, as on a shared machine.")
+@public_url_option
 @click.option(
     "--allow-scorer",
     "scorers",
@@ -43,7 +47,7 @@ _SETTINGS = {"help_option_names": ["-h", "--help"]}
 def serve_command(
     datasets: str, inputs: tuple[str, ...], web: bool, address: str, running: int, installed: bool, host: str,
     port: int, certificate: Path | None, key: Path | None, require_token: bool = False, scorers: tuple[str, ...] = (),
-    pages: bool = False,
+    pages: bool = False, public: "PublicUrl | None" = None,
 ) -> None:  # fmt: skip
     """Serve jobs on a Ray cluster over HTTP, with a page for them and the dashboard of their results.
 
@@ -51,7 +55,7 @@ def serve_command(
     restarted at any time.
 
     On 127.0.0.1 a request needs no token, but one that it presents is checked. For any other address, or with
-    --require-token, first create a token with `clipmill token make`.
+    --require-token or --public-url, first create a token with `clipmill token make`.
     """
     from curation.dataset.structured_log import log_to_stderr
     from curation.fetch.input_policy import InputPolicy
@@ -59,15 +63,13 @@ def serve_command(
     from pipelines.job.preflight import Refused, locked
     from pipelines.service.app import LOOPBACK, serve
     from pipelines.service.jobs import Jobs
-    from pipelines.service.tokens import TokenError, TokenStore, default_path
 
-    tokens, required = TokenStore(default_path()), require_token or host not in LOOPBACK
-    try:
-        if required and all(token.expired for token in tokens.tokens()):
-            why = "--require-token is set" if require_token else f"{host} can be reached from other machines"
-            refuse(f"{why}, so a token is needed: clipmill token make NAME --role admin")
-    except TokenError as error:
-        refuse(str(error))
+    why_needed = ""
+    if require_token:
+        why_needed = "--require-token is set"
+    elif public is not None or host not in LOOPBACK:
+        why_needed = f"{public or host} can be reached from other machines"
+    tokens = open_tokens(why_needed)
     if (certificate is None) != (key is None):
         refuse("--certificate and --key go together")
     if certificate is not None:
@@ -82,17 +84,21 @@ def serve_command(
         policy = InputPolicy.of(inputs, web, pages)
         jobs = Jobs(datasets, RayJobs(address), policy, limit=running, installed=installed, scorers=scorers)
         with locked(jobs.root):  # a second service would start every job a second time
-            click.echo(
-                f"{'https' if certificate else 'http'}://{host}:{port}/   (Ctrl-C stops the service; jobs keep running)"
-            )
-            serve(jobs, tokens, host=host, port=port, certificate=certificate, key=key, require_token=required)
+            url = f"{'https' if certificate else 'http'}://{host}:{port}/"
+            if public is not None:
+                url = f"{public}/   through a proxy to {url}"
+            click.echo(f"{url}   (Ctrl-C stops the service; jobs keep running)")
+            serve(
+                jobs, tokens, host=host, port=port, certificate=certificate, key=key, require_token=bool(why_needed),
+                public_url=public,
+            )  # fmt: skip
     except (OSError, ValueError, Refused) as error:
         refuse(f"{datasets}: {error}")
 
 
 @click.group("token", context_settings=_SETTINGS)
 def token_command() -> None:
-    """Make and revoke the tokens of `clipmill serve`. They are kept, hashed, in $CLIPMILL_TOKENS."""
+    """Make and revoke the tokens of `clipmill serve` and --public-url. They are kept, hashed, in $CLIPMILL_TOKENS."""
 
 
 @token_command.command()

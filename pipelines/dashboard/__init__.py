@@ -9,5 +9,6 @@ _browse_*.py, _browser.py, _corrections.py, _scoring.py and browse*.j2   Browse,
 decide_page.py, statistics_page.py, clip_page.py, compare_page.py, errors_page.py, live_page.py   one page each
 export_page/, shards_page/, run_page/   one page each, written as Browse is
 export_dialog.py   an export that a person watches and can end
+proxy.py      the public URL behind a reverse proxy, and the host names that are answered
 server.py     puts them together; `clipmill dashboard` runs it, a service mounts it
 """

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, Literal, NamedTuple
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlencode
 
 import numpy as np
 from fastapi import APIRouter, HTTPException, Query, Request
@@ -33,6 +33,7 @@ from pipelines.dashboard._opened import opened_dataset
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset, despite_compaction
 from pipelines.dashboard.page import head
+from pipelines.dashboard.proxy import is_own_origin
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.save_dialog import replaced
 from pipelines.dashboard.static_files import static_link
@@ -245,7 +246,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
 def _check_may_change(request: Request) -> None:
     if not request.scope.get("may_change", True):
         raise HTTPException(403, "this token is read-only: editing needs the role submit")
-    if (origin := request.headers.get("origin")) and urlsplit(origin).netloc != request.headers.get("host"):
+    if (origin := request.headers.get("origin")) and not is_own_origin(request.scope, origin):
         raise HTTPException(403, "edits must come from the dashboard's own page")
 
 

@@ -9,6 +9,8 @@ from typing import NamedTuple
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from pipelines.dashboard.proxy import own_path
+
 
 class Limit(NamedTuple):
     """The most bytes of a body, and what to do about a larger one."""
@@ -30,7 +32,7 @@ class BodyLimit:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        limit = self._limit_of(scope["path"].removeprefix(scope.get("root_path", "")))
+        limit = self._limit_of(own_path(scope))
         body, has_more = bytearray(), True
         while has_more:
             message = await receive()

@@ -10,7 +10,6 @@ from urllib.parse import quote
 from fastapi import FastAPI, Request
 from nicegui import app as pages
 from nicegui import ui
-from starlette.middleware.trustedhost import TrustedHostMiddleware
 
 from curation.decisions.decide import can_mask
 from curation.decisions.mixed_versions import mixed_version_warnings
@@ -34,6 +33,7 @@ from pipelines.dashboard.export_page.routes import export_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.live_page import LivePage
 from pipelines.dashboard.page import background, fault, frame, head, html, notice
+from pipelines.dashboard.proxy import PublicUrl, answer_only_at
 from pipelines.dashboard.registry import Registry, Runs, real_place
 from pipelines.dashboard.run_page.folder import datasets_of
 from pipelines.dashboard.run_page.routes import run_routes
@@ -41,7 +41,6 @@ from pipelines.dashboard.shards_page.routes import shards_routes
 from pipelines.dashboard.statistics_page import read_statistics, show_edges, show_statistics
 from pipelines.dashboard.view import View, read_view
 
-_LOCAL = ["127.0.0.1", "localhost", "[::1]"]
 _PATIENCE_S = 120.0  # opening ten million clips takes a while; the page waits
 _DRAWING_S = 3.0
 _RECONNECT_S = 20.0  # NiceGUI derives its ping timeout from this; with its 3 s, pages on a busy machine reload
@@ -56,6 +55,7 @@ def attach(
     runs_jobs: bool = False,
     runs: Runs | None = None,
     train_link: str = "",
+    root_path: str = "",
 ) -> None:
     """Add the dashboard of these datasets to an application, under the path `base` (such as "/dashboard").
 
@@ -69,15 +69,17 @@ def attach(
     `runs_jobs` lets Browse run `clipmill score` on this machine; without it, the page shows the command. It also lets
     a person at this machine export to any folder.
     `runs` get their pages at `base`/r/NAME. `train_link` is the application's page that starts one on `{dataset}`.
+    `root_path` is the path that a proxy puts before the application's own. Every link begins with it.
     """
     runs = runs or Runs()
+    link = root_path + base
     app.include_router(routes(registry), prefix=base)
-    app.include_router(browse_routes(registry, base, home, runs_jobs), prefix=base)
-    app.include_router(export_routes(registry, base, home, runs_jobs), prefix=base)
-    app.include_router(shards_routes(registry, runs, base, home, train_link), prefix=base)
-    app.include_router(run_routes(runs, registry, base, home), prefix=base)
-    _pages(registry, runs, base, home)
-    pages.on_page_exception(lambda error: _broken(error, base))
+    app.include_router(browse_routes(registry, link, home, runs_jobs), prefix=base)
+    app.include_router(export_routes(registry, link, home, runs_jobs), prefix=base)
+    app.include_router(shards_routes(registry, runs, link, home, train_link), prefix=base)
+    app.include_router(run_routes(runs, registry, link, home), prefix=base)
+    _pages(registry, runs, link, home)
+    pages.on_page_exception(lambda error: _broken(error, link))
     ui.run_with(
         app,
         title="Clipmill",
@@ -98,11 +100,19 @@ def serve(
     all_clips: bool = False,
     on_listening: Callable[[], None] = lambda: None,
     runs: Sequence[str] = (),
+    public: PublicUrl | None = None,
+    guard: Callable[[FastAPI], None] | None = None,
 ) -> None:
     """Serve the dashboard until interrupted. On a loopback address only requests that name this machine are answered,
     so that no page elsewhere can reach it through a name of its own. `on_listening` is called once it answers.
-    `all_clips` has no effect. `runs` are the outputs of training runs, whose datasets are shown too."""
+    `all_clips` has no effect. `runs` are the outputs of training runs, whose datasets are shown too.
+
+    Behind a proxy, `public` is the URL at which people reach it, and `guard` must make the application ask for a token.
+    """
     import uvicorn
+
+    if public is not None and guard is None:
+        raise ValueError(f"everybody who can reach {public} could change the datasets; give a guard too")
 
     class Server(uvicorn.Server):
         async def startup(self, sockets: list[socket.socket] | None = None) -> None:
@@ -112,11 +122,14 @@ def serve(
 
     app = FastAPI(title="Clipmill", docs_url=None, redoc_url=None, openapi_url=None)
     app.add_middleware(BodyLimit)
-    if host in ("127.0.0.1", "localhost", "::1"):
-        app.add_middleware(TrustedHostMiddleware, allowed_hosts=_LOCAL)
+    if guard is not None:
+        guard(app)
+    if public is not None or host in ("127.0.0.1", "localhost", "::1"):
+        answer_only_at(app, public)
     given = set(map(real_place, roots))
     registry = Registry([*roots, *(root for root in datasets_of(runs) if real_place(root) not in given)])
-    attach(app, registry, home="Runs" if runs else "", runs_jobs=True, runs=Runs(runs))
+    root_path = public.path if public else ""
+    attach(app, registry, home="Runs" if runs else "", runs_jobs=True, runs=Runs(runs), root_path=root_path)
     threading.Thread(target=_open_all, args=(registry,), daemon=True).start()
     with suppress(KeyboardInterrupt):  # uvicorn raises it again once it has shut down
         Server(uvicorn.Config(app, host=host, port=port, log_level="warning")).run()

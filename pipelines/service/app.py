@@ -10,12 +10,12 @@ from fastapi import FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from fastapi.openapi.utils import get_openapi
 from starlette.exceptions import HTTPException
-from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Match, Route
 from starlette.types import Receive, Scope, Send
 
 from curation.url_secrets import public
+from pipelines.dashboard.proxy import PublicUrl, answer_only_at
 from pipelines.service.auth import Failures, Gate, refusal
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.ownership import Ownership
@@ -26,7 +26,6 @@ from pipelines.service.tokens import TokenError, TokenStore
 from pipelines.spec import Spec
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
-_LOCAL_NAMES = ["127.0.0.1", "localhost", "[::1]"]
 _TAGS = [
     {"name": "jobs", "description": "Curation jobs and training runs."},
     {"name": "runs", "description": "Starting a training run."},
@@ -36,7 +35,13 @@ log = logging.getLogger("clipmill.service")
 
 
 def create_app(
-    jobs: Jobs, tokens: TokenStore | None, *, dashboard: bool = True, https: bool = False, require_token: bool = True
+    jobs: Jobs,
+    tokens: TokenStore | None,
+    *,
+    dashboard: bool = True,
+    https: bool = False,
+    require_token: bool = True,
+    public_url: PublicUrl | None = None,
 ) -> FastAPI:
     """The application. It keeps the jobs going while it is served.
 
@@ -45,7 +50,12 @@ def create_app(
         dashboard: mount the dashboard of the jobs' datasets.
         https: cookies go over TLS only.
         require_token: False on a loopback address: a request needs no token, but one that it presents is checked.
+        public_url: where people reach it through a proxy. Every request then needs a token.
     """
+    if public_url is not None:
+        if tokens is None:
+            raise ValueError(f"everybody who can reach {public_url} would be an admin; give tokens too")
+        require_token, https = True, public_url.is_https
     require_token = require_token and tokens is not None
 
     @asynccontextmanager
@@ -75,15 +85,15 @@ def create_app(
     nothing = _Nothing(app.router.routes[:])
     app.router.routes += [Route("/api", nothing), Route("/api/{rest:path}", nothing)]
     if dashboard:
-        _attach_dashboard(app, jobs)
+        _attach_dashboard(app, jobs, public_url.path if public_url else "")
     app.add_middleware(Ownership, jobs=jobs)
     app.add_middleware(Gate, tokens=tokens, failures=failures, require_token=require_token)
-    if not require_token:
-        app.add_middleware(TrustedHostMiddleware, allowed_hosts=_LOCAL_NAMES)
+    if public_url is not None or not require_token:
+        answer_only_at(app, public_url)
     return app
 
 
-def _attach_dashboard(app: FastAPI, jobs: Jobs) -> None:
+def _attach_dashboard(app: FastAPI, jobs: Jobs, root_path: str) -> None:
     from pipelines.dashboard.registry import ListedRun, Registry, Runs
     from pipelines.dashboard.server import attach
 
@@ -98,7 +108,8 @@ def _attach_dashboard(app: FastAPI, jobs: Jobs) -> None:
                 listed[run.record.id] = ListedRun(run.output, run.state, detail)
         return listed
 
-    attach(app, Registry(datasets), home="Jobs", runs=Runs(runs), train_link="/jobs/{dataset}/train")
+    train_link = root_path + "/jobs/{dataset}/train"
+    attach(app, Registry(datasets), home="Jobs", runs=Runs(runs), train_link=train_link, root_path=root_path)
 
 
 class _Nothing:
@@ -163,14 +174,14 @@ def _openapi(app: FastAPI, *, needs_token: bool) -> dict[str, Any]:
 
 def serve(
     jobs: Jobs, tokens: TokenStore | None, *, host: str, port: int, certificate: Path | None = None,
-    key: Path | None = None, require_token: bool = True,
+    key: Path | None = None, require_token: bool = True, public_url: PublicUrl | None = None,
 ) -> None:  # fmt: skip
     """Serve until interrupted."""
     import uvicorn
 
     https = certificate is not None
     uvicorn.run(
-        create_app(jobs, tokens, https=https, require_token=require_token),
+        create_app(jobs, tokens, https=https, require_token=require_token, public_url=public_url),
         host=host,
         port=port,
         log_level="warning",

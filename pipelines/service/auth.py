@@ -9,15 +9,15 @@ refused, WebSockets included. So is a body that is too large.
 import time
 from collections import defaultdict, deque
 from http import HTTPStatus
-from http.cookies import CookieError, SimpleCookie
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
 
 from starlette.datastructures import Headers
-from starlette.requests import Request
+from starlette.requests import Request, cookie_parser
 from starlette.responses import JSONResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from pipelines.dashboard.body_limit import BodyLimit, Limit
+from pipelines.dashboard.proxy import is_own_origin, own_path
 from pipelines.service.tokens import Principal, TokenStore
 
 COOKIE = "clipmill_session"
@@ -91,7 +91,7 @@ class Gate:
     def _judge(self, scope: Scope) -> Response | None:
         """The answer to a request that is not let in; None for one that is."""
         headers = Headers(scope=scope)
-        public = scope["path"] in _PUBLIC
+        public = own_path(scope) in _PUBLIC
         authorization = headers.get("authorization")
         principal: Principal | None = None
         cookie = _cookie(headers)
@@ -118,7 +118,7 @@ class Gate:
                 said = "a token is needed: set CLIPMILL_TOKEN, or send Authorization: Bearer ..."
                 answer = refusal(401, said, {"WWW-Authenticate": "Bearer"})
             if cookie:  # a dead session must not lock a browser out where it needs none
-                answer.delete_cookie(COOKIE)
+                answer.delete_cookie(COOKIE, cookie_path(scope))
             return answer
         scope["principal"] = principal
         scope["may_change"] = principal is not None and principal.may("submit")  # `Ownership` narrows it
@@ -137,7 +137,7 @@ class Gate:
         if scope["type"] == "http" and scope["method"] in SAFE_METHODS:
             return True
         if (origin := headers.get("origin")) is not None:
-            return urlsplit(origin).netloc == headers.get("host")
+            return is_own_origin(scope, origin)
         if (site := headers.get("sec-fetch-site")) is not None:
             return site in ("same-origin", "none")
         return _cookie(headers) is None  # every browser that sends our cookie sends one of the two as well
@@ -157,9 +157,11 @@ def refusal(
     return JSONResponse(said | ({"faults": faults} if faults else {}), status, headers)
 
 
+def cookie_path(scope: Scope) -> str:
+    """Return the path to which the session is sent. Other applications behind the same proxy do not get it."""
+    return scope.get("root_path") or "/"
+
+
 def _cookie(headers: Headers) -> str | None:
-    try:
-        cookies: SimpleCookie = SimpleCookie(headers.get("cookie", ""))
-    except CookieError:
-        return None
-    return cookies[COOKIE].value if COOKIE in cookies else None
+    """Unlike `http.cookies`, Starlette reads past the odd cookies of other applications on the same host."""
+    return cookie_parser(headers.get("cookie", "")).get(COOKIE)

@@ -8,6 +8,7 @@ import re
 
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from pipelines.dashboard.proxy import own_path
 from pipelines.service.auth import SAFE_METHODS, refusal
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.tokens import Principal, Role
@@ -29,7 +30,7 @@ class Ownership:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http" and scope["principal"] is not None:
-            path = scope["path"].removeprefix(scope.get("root_path", ""))
+            path = own_path(scope)
             named = _OF_A_JOB.match(path)
             try:
                 check_may_change(self._jobs, scope["principal"], named["job"] if named else None)

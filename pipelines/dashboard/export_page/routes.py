@@ -62,6 +62,8 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     opened = partial(opened_dataset, registry)
 
     def any_folder(request: Request) -> bool:
+        if "public_origin" in request.scope:  # through a proxy, everybody seems to be at this machine
+            return False
         return runs_jobs and request.client is not None and request.client.host in _LOOPBACK
 
     def planned(request: Request, data: OpenDataset, choices: Choices) -> Preview:

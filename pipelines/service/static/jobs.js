@@ -1,5 +1,5 @@
 // The service's page of jobs: the cluster, the form for a new job, and the list, which it keeps up to date.
-import {ask} from "./ask.js";
+import {ask, ROOT} from "./ask.js";
 
 const list = document.getElementById("jobs"), form = document.getElementById("submit");
 const trouble = document.getElementById("trouble"), said = document.getElementById("said");
@@ -24,7 +24,7 @@ function make(tag, text, name) {
   return node;
 }
 
-const link = (text, href) => Object.assign(make("a", text), {href});
+const link = (text, path) => Object.assign(make("a", text), {href: ROOT + path});
 const pageOf = (id, isRun) => `/${isRun ? "r" : "d"}/${id}`;
 
 function clock(seconds) {
@@ -275,7 +275,7 @@ async function refresh() {
       drawLinks(job, jobs);
       const parts = shown.get(job.id);
       if (!parts.log.hidden) {
-        const text = await (await fetch(`/api/jobs/${job.id}/logs`)).text();
+        const text = await (await fetch(`${ROOT}/api/jobs/${job.id}/logs`)).text();
         if (text !== parts.log.textContent) { parts.log.textContent = text || "Nothing yet."; parts.log.scrollTop = parts.log.scrollHeight; }
       }
     }

@@ -1,5 +1,5 @@
 // The form for a new training run: a recipe for the shards that its link names, which can be edited, checked and queued.
-import {ask} from "./ask.js";
+import {ask, ROOT} from "./ask.js";
 
 const form = document.getElementById("run"), said = document.getElementById("said");
 const {size, text, workers, gpus} = form.elements;
@@ -35,7 +35,7 @@ async function send(isCheck) {
   const run = {run_file: text.value, workers: workers.value, gpus: JSON.parse(gpus.value)};
   if (!isCheck) {
     const {id} = await ask("POST", "/api/runs", run);
-    location.assign(`/r/${id}`);
+    location.assign(`${ROOT}/r/${id}`);
     return `${id} is in the queue.`;
   }
   const checked = await ask("POST", "/api/runs/check", run);

@@ -1,0 +1,43 @@
+"""What `clipmill dashboard` and `clipmill serve` share: the public URL, and the tokens that it needs."""
+
+from typing import TYPE_CHECKING
+
+import click
+
+if TYPE_CHECKING:
+    from pipelines.dashboard.proxy import PublicUrl
+    from pipelines.service.tokens import TokenStore
+
+
+def _parse(context: click.Context, option: click.Parameter, text: str | None) -> "PublicUrl | None":
+    if text is None:
+        return None
+    from pipelines.dashboard.proxy import PublicUrl
+
+    try:
+        return PublicUrl.parse(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+public_url_option = click.option(
+    "--public-url",
+    "public",
+    metavar="URL",
+    callback=_parse,
+    help="Where people reach it through a proxy, such as https://example.org/clipmill. Requires a token.",
+)
+
+
+def open_tokens(why_needed: str) -> "TokenStore":
+    """Return the tokens. If there is a reason to need one and none is valid, say so and exit."""
+    from pipelines.commands.curate import refuse
+    from pipelines.service.tokens import TokenError, TokenStore, default_path
+
+    tokens = TokenStore(default_path())
+    try:
+        if why_needed and all(token.expired for token in tokens.tokens()):
+            refuse(f"{why_needed}, so a token is needed: clipmill token make NAME --role admin")
+    except TokenError as error:
+        refuse(str(error))
+    return tokens

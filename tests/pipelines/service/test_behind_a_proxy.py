@@ -1,0 +1,170 @@
+"""`serve` and `dashboard` through nginx, with TLS and under a path."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+from playwright.sync_api import Browser, Page, expect
+from starlette.testclient import TestClient
+
+import clipmill
+from pipelines.catalog.decisions.files import decide
+from pipelines.dashboard.page import PAGES
+from pipelines.dashboard.proxy import PublicUrl
+from pipelines.service.app import create_app
+from pipelines.service.record import read_record, write_record
+from pipelines.service.tokens import TokenStore
+from tests.pipelines.dashboard.pages import RULES
+from tests.pipelines.fake_ray import FakeRay
+from tests.pipelines.service.nginx import Proxied, behind_nginx
+from tests.pipelines.service.stepped_service import Service, exported_job, refused
+from tests.pipelines.service.test_service_https import clipmill as command
+from tests.synthetic import make_dataset
+
+pytestmark = pytest.mark.timeout(600)
+LINKS = "[...document.querySelectorAll('a[href]:not(#ray), form[action]')].map(each => each.href ?? each.action)"
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("proxy")
+
+
+@pytest.fixture(scope="module")
+def served(folder: Path, nobody: str) -> Iterator[Proxied]:
+    """A service with the job `corpus` of the user `submit`."""
+    service = Service(folder, FakeRay())
+    exported_job(service)
+    storage = service.jobs.storage("corpus")
+    write_record(storage, read_record(storage, "corpus").but(owner="submit"))
+    arguments = ["serve", folder / "data", "--input", folder / "films", "--address", f"http://{nobody}"]
+    with behind_nginx(folder, arguments) as found:
+        yield found
+
+
+def links_outside(page: Page, url: str) -> list[str]:
+    return [link for link in page.evaluate(LINKS) if not link.startswith(f"{url}/")]
+
+
+def save_as(page: Page, name: str) -> None:
+    page.get_by_role("button", name="Save as").click()
+    page.get_by_role("dialog").get_by_role("textbox").fill(name)
+    page.get_by_role("dialog").get_by_role("button", name="Save").click()
+    page.wait_for_url(f"**decision={name}*")
+
+
+def test_every_page_of_the_service_stays_below_the_public_url(served: Proxied, browser: Browser) -> None:
+    with served.logged_in(browser, "/") as page:
+        failed: list[str] = []
+        page.on("response", lambda answer: answer.status < 400 or failed.append(answer.url))
+        expect(page.locator("[data-job='corpus']").get_by_role("link", name="Results")).to_be_visible()
+        assert links_outside(page, served.url) == []
+        for path in ("/train", *(f"/d/corpus{each}" for each in PAGES)):
+            page.goto(served.url + path)
+            page.get_by_role("link", name="Jobs").wait_for()
+            assert links_outside(page, served.url) == [], path
+        assert failed == []
+        page.get_by_role("link", name="Jobs").click()
+        (cookie,) = page.context.cookies()
+        assert (cookie["path"], cookie["secure"]) == ("/clipmill", True)
+        page.get_by_role("button", name="Log out").click()
+        page.wait_for_url(f"{served.url}/login")
+        assert page.context.cookies() == []
+
+
+def test_a_decision_is_saved_over_the_websocket_and_a_video_seeks(
+    served: Proxied, browser: Browser, folder: Path
+) -> None:
+    with served.logged_in(browser, "/d/corpus/errors") as page:
+        with page.expect_websocket() as opened:
+            page.goto(f"{served.url}/d/corpus")
+        assert opened.value.url.startswith(f"wss{served.url.removeprefix('https')}/_nicegui_ws/")
+        save_as(page, "remote")
+        assert not opened.value.is_closed()
+        assert (folder / "data/corpus/decisions/remote.yaml").exists()
+        clip = clipmill.open(folder / "data/corpus")[0]
+        page.goto(f"{served.url}/d/corpus/clip/{clip.clip_id}")
+        page.wait_for_function("document.querySelector('video')?.readyState >= 2")
+        seek = """video => new Promise(done => {
+            video.pause(); video.onseeked = () => done(video.currentTime); video.currentTime = 0.25; })"""
+        assert page.get_by_label("The clip").evaluate(seek) == 0.25
+    with served.http("read") as http:
+        part = http.get(f"/d/corpus/clip/{clip.clip_id}.mp4", headers={"Range": "bytes=100-199"})
+    assert (part.status_code, part.content) == (206, clip.read_bytes(stored=True)[100:200])
+
+
+def test_the_command_line_works_through_the_proxy(served: Proxied, folder: Path) -> None:
+    (folder / "films/a.mp4").write_bytes(b"video")
+    environment = {"CLIPMILL_ADDRESS": served.url, "SSL_CERT_FILE": str(served.certificate)}
+    assert "a token is needed" in command("list", **environment).stderr
+    environment["CLIPMILL_TOKEN"] = served.tokens["submit"]
+    sent = command("submit", folder / "films", "-o", "sent", "--set", "scores.text=off", **environment)
+    assert sent.exit_code == 0, sent.output
+    assert "sent" in command("list", **environment).output
+    assert command("stop", "sent", **environment).exit_code == 0
+    assert command("logs", "-f", "corpus", **environment).exit_code == 0
+
+
+def test_tokens_roles_and_limits_hold_under_the_path(served: Proxied) -> None:
+    with served.http() as anybody, served.http("read") as reader:
+        assert anybody.get("/api/health").status_code == 200
+        assert anybody.get("/d/corpus/download.csv").status_code == 401
+        assert httpx.get(f"{served.direct}/api/jobs", trust_env=False).status_code == 401
+        refused(reader.post("/d/corpus/browse/edit", json={}), 403, "needs the role submit")
+        refused(reader.post("/api/jobs", content=b" " * (2 << 20)), 413, "larger than 1048576")
+        refused(reader.get("/api/nothing"), 404, "there is nothing at")
+
+
+def test_the_dashboard_works_behind_a_proxy_that_removes_the_path(tmp_path: Path, browser: Browser) -> None:
+    root = make_dataset(tmp_path / "films", clips=6)
+    decide(str(root), RULES, "default")
+    with behind_nginx(tmp_path, ["dashboard", root], like_jupyter=True) as proxied:
+        with proxied.logged_in(browser, "/") as page:
+            page.wait_for_url(f"{proxied.url}/d/films*")
+            save_as(page, "remote")
+            page.get_by_role("link", name="Browse", exact=True).click()
+            page.locator(".tile").first.click()
+            with page.expect_response("**/browse/edit*") as saved:
+                page.keyboard.press("d")
+            assert saved.value.status == 200
+            edit = saved.value.request.post_data_json
+        with proxied.http() as anybody, proxied.http("read") as reader, proxied.http("submit") as writer:
+            assert anybody.get("/d/films/download.csv").status_code == 401
+            assert reader.post("/d/films/browse/edit", json=edit).status_code == 403
+            outside = writer.get("/d/films/export/plan", params={"folder": str(tmp_path / "outside")})
+            assert "writes only into the dataset" in outside.text
+
+
+@pytest.mark.parametrize("path", ["/clipmill", ""])
+def test_only_the_public_host_and_origin_are_accepted(service: Service, path: str) -> None:
+    tokens = TokenStore(service.folder / "tokens.json")
+    form = {"token": tokens.make("ann", "admin")}
+    public = PublicUrl.parse(f"https://Clips.example:443{path}/")
+    app = create_app(service.jobs, tokens, dashboard=False, require_token=False, public_url=public)
+    http = TestClient(app, base_url=f"https://clips.example{path}", follow_redirects=False)
+    assert http.get("/api/jobs").status_code == 401
+    assert http.get("/api/health", headers={"Host": "other.example"}).status_code == 400
+    refused(http.post("/login", data=form, headers={"Origin": "https://other.example"}), 403, "another site")
+    answer = http.post("/login", data=form, headers={"Origin": "https://clips.example", "X-Forwarded-Prefix": "/x"})
+    assert answer.headers["location"] == f"https://clips.example{path}/jobs"
+    among_others = f'hub={{"a": 1}}; clipmill_session={answer.cookies["clipmill_session"]}'
+    assert http.get("/api/jobs", headers={"Cookie": among_others}).status_code == 200
+
+
+@pytest.mark.parametrize("name", ["dashboard", "serve"])
+@pytest.mark.parametrize(
+    ("url", "words"),
+    [
+        ("https://clips.example/user/ann@lab/proxy/8080/", "a token is needed: clipmill token make"),
+        ("clips.example/x", "as a browser shows it"),
+        ("https://*.example", "as a browser shows it"),
+        ("https://ann:secret@clips.example", "as a browser shows it"),
+        ("https://clips.example/a/../b", "its path may have only"),
+        ("https://clips.example/jobs", "pages of its own at /jobs"),
+    ],
+)
+def test_a_bad_public_url_or_one_without_a_token_is_refused(tmp_path: Path, name: str, url: str, words: str) -> None:
+    done = command(name, tmp_path, "--public-url", url, CLIPMILL_TOKENS=str(tmp_path / "tokens.json"))
+    assert done.exit_code == 2
+    assert words in " ".join(done.stderr.split())
