@@ -7,17 +7,23 @@ from typing import TYPE_CHECKING
 
 import click
 
+from curation.dataset.quantities import size_bytes, write_bytes
 from curation.fetch.path_option import LocalPath
 from pipelines.commands._access import open_tokens, public_url_option
 from pipelines.commands._ray_dashboard import use_dashboard
 from pipelines.commands.cluster import cluster_command as cluster_command  # its place in releases
 from pipelines.commands.curate import refuse
 from pipelines.job.cluster.ray_jobs import DEFAULT_ADDRESS
+from pipelines.service.record import UPLOAD_LIMIT
 
 if TYPE_CHECKING:
     from pipelines.dashboard.proxy import PublicUrl
 
 _SETTINGS = {"help_option_names": ["-h", "--help"]}
+
+
+def _size(text: str) -> int:
+    return 0 if text == "0" else size_bytes(text)
 
 
 @click.command("serve", context_settings=_SETTINGS)
@@ -37,6 +43,8 @@ _SETTINGS = {"help_option_names": ["-h", "--help"]}
 @click.option("--key", type=LocalPath(exists=True, path_type=Path), help="For https: PEM file of the private key.")
 @click.option("--require-token", is_flag=True, help="Require a token on 127.0.0.1 too, as on a shared machine.")
 @public_url_option
+@click.option("--upload-limit", type=_size, metavar="SIZE", default=write_bytes(UPLOAD_LIMIT), show_default=True,
+              help="What each user may upload, to all their jobs together. 0: no uploads.")  # fmt: skip
 @click.option(
     "--allow-scorer",
     "scorers",
@@ -47,7 +55,7 @@ _SETTINGS = {"help_option_names": ["-h", "--help"]}
 def serve_command(
     datasets: str, inputs: tuple[str, ...], web: bool, address: str, running: int, installed: bool, host: str,
     port: int, certificate: Path | None, key: Path | None, require_token: bool = False, scorers: tuple[str, ...] = (),
-    pages: bool = False, public: "PublicUrl | None" = None,
+    pages: bool = False, public: "PublicUrl | None" = None, upload_limit: int = UPLOAD_LIMIT,
 ) -> None:  # fmt: skip
     """Serve jobs on a Ray cluster over HTTP, with a page for them and the dashboard of their results.
 
@@ -82,7 +90,15 @@ def serve_command(
     log_to_stderr()
     try:
         policy = InputPolicy.of(inputs, web, pages)
-        jobs = Jobs(datasets, RayJobs(address), policy, limit=running, installed=installed, scorers=scorers)
+        jobs = Jobs(
+            datasets,
+            RayJobs(address),
+            policy,
+            limit=running,
+            installed=installed,
+            scorers=scorers,
+            upload_limit=upload_limit,
+        )
         with locked(jobs.root):  # a second service would start every job a second time
             url = f"{'https' if certificate else 'http'}://{host}:{port}/"
             if public is not None:

@@ -3,7 +3,7 @@
 Starlette's own limit answers in plain text, while our clients and pages read the sentence in `detail`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from starlette.responses import JSONResponse
@@ -23,13 +23,21 @@ _OF_PAGES = Limit(8 << 20, "select fewer clips at a time")
 
 
 class BodyLimit:
-    """Answers 413 to a body that is too large. The first of `by_path` that begins the request's path applies."""
+    """Answers 413 to a body that is too large. The first of `by_path` that begins the request's path applies.
 
-    def __init__(self, app: ASGIApp, by_path: Mapping[str, Limit] | None = None) -> None:
-        self._app, self._by_path = app, by_path or {}
+    A request that `is_streamed` passes unread: its route must limit it.
+    """
+
+    def __init__(
+        self,
+        app: ASGIApp,
+        by_path: Mapping[str, Limit] | None = None,
+        is_streamed: Callable[[Scope], bool] = lambda scope: False,
+    ) -> None:
+        self._app, self._by_path, self._is_streamed = app, by_path or {}, is_streamed
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http":
+        if scope["type"] != "http" or self._is_streamed(scope):
             await self._app(scope, receive, send)
             return
         limit = self._limit_of(own_path(scope))

@@ -16,6 +16,7 @@ from curation.dataset.schema import SOURCES
 from curation.dataset.storage import Storage
 from curation.dataset.video_identity import FILE_COLUMNS, VIDEO_COLUMNS, file_keys, video_ids
 from pipelines.errors import Refused
+from pipelines.inputs.uploads import delete_uploads
 
 NAME = "removed.jsonl"
 _MERGED = {"merged": "keep this line: a Clipmill that stops at it is too old to remove videos from the parts too"}
@@ -121,4 +122,5 @@ class Blocklist:
         if not self._ids or not self.among(pa.Table.from_pylist([row], SOURCES))[0].as_py():
             return False
         add_removed(self._storage, [Removed(row["source_uri"], row.get("source_id"))])
+        delete_uploads(self._storage, [row["source_uri"]])
         return True

@@ -56,6 +56,7 @@ from pipelines.inputs.folder import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from pipelines.inputs.folder import _has_videos_name, has_films_name
 from pipelines.inputs.found import Found, Reading, found_at, is_web, tables
 from pipelines.inputs.partition import Owner
+from pipelines.inputs.uploads import FOLDER as UPLOADS
 from pipelines.spec.sections import Input
 
 logger = logging.getLogger(__name__)
@@ -108,9 +109,10 @@ def find_sources(
 def find_described(reading: Reading, exclude: str | None) -> Iterator[pa.Table]:
     """`find_sources`, with what the inputs say about each source: tables as `DESCRIBED`, or as `FOUND` for nothing."""
     enforce()
-    skip = absolute(exclude).rstrip("/") + "/" if exclude else None
+    output = absolute(exclude).rstrip("/") + "/" if exclude else None
     metadata = Metadata(reading, Stored(reading))
     for uri in (absolute(each) for given in reading.options.uris for each in expand_braces(given)):
+        skip = None if output and uri in spellings(output + UPLOADS) else output
         try:
             reading.check(uri)
             for found in _expand(uri, reading, metadata, skip):

@@ -6,11 +6,12 @@
       _admission.py, _store.py, _scheduler.py, _logs.py    its parts: checks, records, attempts on Ray, their output
     runs.py      the checks of a training run, with _trainer.py; run_progress.py says how far it is
     tally.py     what a dataset holds so far, in numbers
+    uploads.py   videos that are sent to a job
     tokens.py    who may do what
     auth.py      which requests are let in
     ownership.py who may change which job
-    routes.py    the HTTP interface, with run_routes.py
-    pages.py     the jobs page, the form for a run, and the log-in page
+    routes.py    the HTTP interface, with run_routes.py and upload_routes.py
+    pages.py     the jobs page and the form for a run; login.py has the log-in page
     app.py       all of it as one application
     client.py    what the command line says to it
 

@@ -143,8 +143,9 @@ class Scheduler:
                 self._store.write(record.but(ended="failed", finished=now(), message=str(error)))
 
     def _submit_job(self, record: Record) -> None:
-        limits = {VARIABLE: self._policy.dumps(), "CLIPMILL_JOB": record.id, "CLIPMILL_OWNER": record.owner}
         spec = self._store.spec(record.id).with_input(retry_failed=record.retry_failed)
+        policy = self._store.policy_of(record.id, self._policy)
+        limits = {VARIABLE: policy.dumps(), "CLIPMILL_JOB": record.id, "CLIPMILL_OWNER": record.owner}
         scoring = None if record.changes is None else Scoring(tuple(record.changes), record.decision)
         # Again, because a resumed job may be from before the operator withdrew a scorer.
         check_scorers(named_scorers(scoring.changes) if scoring else spec.scorers, self._scorers)

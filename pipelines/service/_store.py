@@ -5,13 +5,16 @@ import os
 import threading
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.fetch.input_policy import InputPolicy
 from curation.stored_records import parse_record
 from curation.url_secrets import PublicError, public, without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs.sources import absolute
+from pipelines.inputs.uploads import FOLDER as UPLOADS
 from pipelines.service.record import (
     RUN_FILE,
     BadRecord,
@@ -66,9 +69,17 @@ class JobStore:
         """The dataset directory of a job."""
         return Storage(self.root.url(job))
 
+    def policy_of(self, job: str, policy: InputPolicy) -> InputPolicy:
+        """Return the service's policy for one job, which may also read its own uploads."""
+        if not self.storage(job).exists(UPLOADS):
+            return policy
+        own = InputPolicy.of([self.storage(job).url(UPLOADS)])
+        return replace(policy, roots=(*policy.roots, *own.roots))
+
     def unfinished(self, *, launched: bool) -> list[Record]:
         """The jobs that Ray has, or those in the queue."""
-        return [each for each in self.records.values() if each.launched == launched and each.ended is None]
+        begun = (each for each in self.records.values() if each.wanted != "upload")
+        return [each for each in begun if each.launched == launched and each.ended is None]
 
     def tally(self, job: str) -> Tally:
         return self.tallies.of(Dataset(self.storage(job).root))

@@ -23,6 +23,7 @@ from pipelines.service.pages import pages
 from pipelines.service.routes import Fault, api
 from pipelines.service.run_routes import run_api
 from pipelines.service.tokens import TokenError, TokenStore
+from pipelines.service.upload_routes import upload_api
 from pipelines.spec import Spec
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
@@ -79,6 +80,7 @@ def create_app(
     failures = Failures()
     app.include_router(api(jobs))
     app.include_router(run_api(jobs))
+    app.include_router(upload_api(jobs))
     app.include_router(pages(jobs, tokens, failures, https=https))
     _answer_in_one_sentence(app)
     app.openapi = lambda: _openapi(app, needs_token=require_token)  # type: ignore[method-assign]

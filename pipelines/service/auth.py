@@ -6,6 +6,7 @@ service's own pages (Origin, Sec-Fetch-Site): a page from elsewhere that makes t
 refused, WebSockets included. So is a body that is too large.
 """
 
+import re
 import time
 from collections import defaultdict, deque
 from http import HTTPStatus
@@ -31,6 +32,7 @@ _BODY_LIMITS = {
     "/api/runs": Limit(2 * BODY_BYTES, "name the shards' folder instead of them all"),  # JSON escapes the run file
     "/api": Limit(BODY_BYTES, "name a list of inputs instead of them all"),
 }
+_UPLOAD = re.compile(r"/api/jobs/[^/]+/uploads")
 _HEADERS = {
     "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "SAMEORIGIN",
@@ -65,7 +67,7 @@ class Gate:
     ) -> None:
         """`tokens` is None where none are checked. Without `require_token`, a request that has none is `LOCAL`."""
         self._require_token = require_token
-        self._app, self._tokens, self._failures = BodyLimit(app, _BODY_LIMITS), tokens, failures
+        self._app, self._tokens, self._failures = BodyLimit(app, _BODY_LIMITS, _is_upload), tokens, failures
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] not in ("http", "websocket"):
@@ -160,6 +162,10 @@ def refusal(
 def cookie_path(scope: Scope) -> str:
     """Return the path to which the session is sent. Other applications behind the same proxy do not get it."""
     return scope.get("root_path") or "/"
+
+
+def _is_upload(scope: Scope) -> bool:
+    return scope["method"] == "PUT" and _UPLOAD.fullmatch(own_path(scope)) is not None
 
 
 def _cookie(headers: Headers) -> str | None:

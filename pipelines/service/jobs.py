@@ -24,6 +24,7 @@ from curation.fetch.store_urls import distinct
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.inputs.sources import is_there
+from pipelines.inputs.uploads import FOLDER as UPLOADS
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
 from pipelines.job.status.live import LiveJob, read_live
@@ -35,6 +36,7 @@ from pipelines.service.holders import Holder, check_confirmed, check_may_replace
 from pipelines.service.record import (
     ENDED,
     RUN_FILE,
+    UPLOAD_LIMIT,
     Record,
     State,
     now,
@@ -76,6 +78,7 @@ class Jobs:
         limit: int = 2,
         installed: bool = False,
         scorers: Collection[str] = (),
+        upload_limit: int = UPLOAD_LIMIT,
     ) -> None:
         """Read the jobs that are there; `keep_going` starts working on them.
 
@@ -84,11 +87,12 @@ class Jobs:
             limit: how many jobs may run at once.
             installed: the cluster has clipmill; do not send this checkout's code with each job.
             scorers: the `module:name` that jobs may name, besides those that installed packages offer.
+            upload_limit: the bytes that may be uploaded to all jobs of one owner.
         """
         self._store = JobStore(root)
         self._scheduler = Scheduler(self._store, ray, policy, limit, installed, scorers)
         self.root, self.tallies, self.policy = self._store.root, self._store.tallies, policy
-        self._ray, self._scorers = ray, scorers
+        self._ray, self._scorers, self.upload_limit = ray, scorers, upload_limit
         self._wake, self._over = threading.Event(), threading.Event()
 
     def list(self) -> list[Job]:
@@ -128,13 +132,32 @@ class Jobs:
         if self.get(job).record.kind == "run":
             raise JobError(409, f"{job} is a training run, and this works only for a job with a dataset")
 
-    def submit(self, data: Any, owner: str) -> Job:
+    def check_takes_uploads(self, job: str) -> Record:
+        """Raises JobError: 404 no such job, 409 a run or a job that may be reading its inputs, 403 uploads are off."""
+        self._check_uploads_are_on()
+        self.check_has_dataset(job)
+        found = self.get(job)
+        if found.state not in (*ENDED, "uploading"):
+            raise JobError(409, f"{job} has not ended ({found.state}); add videos once it has")
+        return found.record
+
+    def _check_uploads_are_on(self) -> None:
+        if not self.upload_limit:
+            raise JobError(403, "this service takes no uploads; its operator can set --upload-limit")
+
+    def submit(self, data: Any, owner: str, upload: bool = False) -> Job:
         """Take a job in: its spec is checked, its folder made, and its turn will come.
+
+        Args:
+            upload: it waits for uploads until `add` queues it, and needs no other input.
 
         Raises:
             JobError: 422 a spec that cannot be run, 403 an input that may not be read, 409 an output that is taken,
                 503 a cluster that is down.
         """
+        if upload:
+            self._check_uploads_are_on()
+            data = _with_an_input(data)
         try:
             spec = parse_spec(data, "spec")
             name = job_name(spec.output, self.root)
@@ -144,13 +167,21 @@ class Jobs:
         self._check_free(name)
         check_models(spec, self.policy)
         check_scorers(spec.scorers, self._scorers)
-        check_inputs(spec, self.policy)
+        if upload:
+            named = [uri for uri in spec.input.uris if uri != UPLOADS]
+            if named:
+                check_inputs(spec.with_input(uris=named), self.policy)
+            spec = spec.with_input(uris=[*named, self.storage(name).url(UPLOADS)])
+        else:
+            check_inputs(spec, self.policy)
         needs = least_needs_of(spec, self._ray)
         with self._store.lock:
             self._check_free(name)
             try:
                 open_output(spec)
                 record = Record(name, owner, now(), needs.cpus, gpus=needs.gpus, epoch=secrets.token_hex(4))
+                if upload:
+                    record = record.but(wanted="upload")
                 self._store.write(record)
             except Refused as error:
                 raise JobError(409, str(error)) from None
@@ -310,22 +341,37 @@ class Jobs:
             self._wake.set()
             return self.get(job)
 
-    def add(self, job: str, uris: Sequence[str]) -> Job:
+    def add(self, job: str, uris: Sequence[str], uploads: bool = False) -> Job:
         """Put an ended job into the queue again, with these inputs after those that it has.
 
+        Args:
+            uploads: its uploads are an input too. A job that waits for them is queued for the first time.
+
         Raises:
-            JobError: 409 a job that has not ended, and for the inputs as `submit`.
+            JobError: 409 a job that has not ended or has no uploads, and for the inputs as `submit`.
         """
+        if not uris and not uploads:
+            raise JobError(422, "uris: name at least 1 input, or upload videos")
         with self._store.lock:
-            record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
+            record = self.get(job).record
+            if record.wanted == "upload":
+                record = record.but(wanted="run", submitted=now())
+            else:
+                record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
+                record = record.queued_again("add")
             spec = self.spec(job)
-            check_inputs(spec.with_input(uris=list(uris)), self.policy)
+            if uris:
+                check_inputs(spec.with_input(uris=list(uris)), self.policy)
+            if uploads:
+                if not self.storage(job).exists(UPLOADS):
+                    raise JobError(409, f"nothing has been uploaded to {job} yet")
+                uris = [*uris, self.storage(job).url(UPLOADS)]
             every = distinct([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
             try:
                 open_output(spec.with_input(uris=list(every.values())), add=True)
             except Refused as error:
                 raise JobError(409, str(error)) from None
-            self._store.write(record.queued_again("add"))
+            self._store.write(record)
             self._wake.set()
             return self.get(job)
 
@@ -426,6 +472,8 @@ class Jobs:
             state = record.ended
         elif record.wanted == "stop":
             state = "stopping"
+        elif record.wanted == "upload":
+            state, waits_for = "uploading", "waits for its videos"
         elif not record.launched:
             state = "queued"
             waiting = self._store.unfinished(launched=False)
@@ -448,3 +496,10 @@ class Jobs:
         if self.root.exists(name) and (name not in self.root.folders("") or self.storage(name).names("")):
             said = f"{name} is there already, and is not empty; choose another"
             raise JobError(409, f"output {said}", {"output": said})
+
+
+def _with_an_input(data: Any) -> Any:
+    """A spec needs an input, and the place of its uploads is known only once its output has been checked."""
+    if not isinstance(data, dict) or not isinstance(given := data.get("input", {}), dict):
+        return data
+    return data | {"input": given | {"uris": given.get("uris") or [UPLOADS]}}

@@ -8,10 +8,13 @@ listens on every interface, so tokens are always needed. Needs the extra `serve`
 
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
-from pydantic import BaseModel, ConfigDict, PositiveInt
+from pydantic import BaseModel, BeforeValidator, ConfigDict, PositiveInt
 from ray import serve
+
+from curation.dataset.quantities import size_bytes
+from pipelines.service.record import UPLOAD_LIMIT
 
 if TYPE_CHECKING:
     from fastapi import FastAPI
@@ -39,6 +42,8 @@ class Arguments(BaseModel):
     """Use the clipmill that is installed on the cluster; without, that of the replica is sent with each job."""
     scorers: list[str] = []
     """`module:name` of the scorers that jobs may name, besides the installed ones."""
+    upload_limit: Annotated[int, BeforeValidator(size_bytes)] = UPLOAD_LIMIT
+    """What each user may upload, such as `50 GB`."""
 
 
 def build(arguments: Arguments) -> serve.Application:
@@ -82,6 +87,7 @@ def _service(arguments: Arguments) -> "FastAPI":
         limit=arguments.running,
         installed=arguments.installed,
         scorers=arguments.scorers,
+        upload_limit=arguments.upload_limit,
     )
     held = ExitStack()
     held.enter_context(locked(jobs.root))  # a second service would start every job a second time

@@ -34,7 +34,7 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
         who = principal_of(request)
         may_submit = who.may("submit")
         offered = folders(jobs.policy) if may_submit else []
-        form = {"sections": sections(), "folders": offered}
+        form = {"sections": sections(), "folders": offered, "upload_limit": jobs.upload_limit}
         return html_page(request, "jobs", who=who, may_submit=may_submit, login=who is not LOCAL, **form)
 
     @router.get("/train")
@@ -50,7 +50,7 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
         return RedirectResponse("/service/jobs.js", 308)
 
     @router.get("/service/{name}.js")
-    def script(name: Literal["jobs", "train", "ask"]) -> Response:
+    def script(name: Literal["jobs", "train", "ask", "upload", "words"]) -> Response:
         text = (_SCRIPTS / f"{name}.js").read_bytes()
         return Response(text, media_type="text/javascript", headers={"Cache-Control": "no-cache"})
 

@@ -17,8 +17,10 @@ RUN_FILE = "run.yaml"
 """Of a training run, in place of a job's `job.yaml`."""
 JOB_ID = r"^[A-Za-z0-9][A-Za-z0-9_.-]{0,99}$"
 """A job is called what its dataset folder is called."""
+UPLOAD_LIMIT = 20 * 10**9
+"""The bytes that one owner may upload, unless the operator says otherwise."""
 
-State = Literal["queued", "starting", "running", "stopping", "succeeded", "failed", "cancelled"]
+State = Literal["uploading", "queued", "starting", "running", "stopping", "succeeded", "failed", "cancelled"]
 Kind = Literal["job", "run"]
 Action = Literal["curate", "add", "score", "resume", "train"]
 ENDED: tuple[State, ...] = ("succeeded", "failed", "cancelled")
@@ -36,7 +38,7 @@ class Record:
     Attributes:
         id: the name of its folder.
         cpus, gpus: that it needs at least. It starts only while the running jobs need no more than the rest.
-        wanted: what its owner wants of it.
+        wanted: what its owner wants of it. upload: it stays out of the queue until its videos have been sent.
         attempt: how often it was handed to Ray; the last time under the id `ray_id`. 0: not yet.
         launched: whether the last attempt has been handed to Ray, or is about to be.
         seen: whether Ray has been heard to know it.
@@ -56,7 +58,7 @@ class Record:
     owner: str
     submitted: str
     cpus: float
-    wanted: Literal["run", "stop", "delete"] = "run"
+    wanted: Literal["run", "stop", "delete", "upload"] = "run"
     attempt: int = 0
     launched: bool = False
     seen: bool = False

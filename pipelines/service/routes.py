@@ -117,8 +117,9 @@ class InputsIn(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
     uris: list[Annotated[str, Field(min_length=1, max_length=10_000)]] = Field(
-        min_length=1, max_length=10_000, description="As in the spec's input.uris."
+        [], max_length=10_000, description="As in the spec's input.uris."
     )
+    uploads: bool = Field(False, strict=True, description="Also curate the files that were uploaded to the job.")
 
 
 class ResumeIn(BaseModel):
@@ -292,12 +293,17 @@ def api(jobs: Jobs) -> APIRouter:
     @router.post(
         "/jobs", status_code=201, responses=fault_responses(409, 415, 503, 507), tags=["jobs"], openapi_extra=_BODY
     )
-    async def submit(request: Request, response: Response, principal: Submitter) -> JobOut:
+    async def submit(
+        request: Request,
+        response: Response,
+        principal: Submitter,
+        upload: Annotated[bool, Query(description="Wait for uploads, until /inputs is called.")] = False,
+    ) -> JobOut:
         """Submit a job spec (JSON or YAML). It is checked now; the job runs when its turn comes."""
         data = _parse(await request.body(), request.headers.get("content-type", ""))
         if isinstance(data, dict) and "stages" in data:
             raise JobError(422, "this is the run file of a training run; send it to /api/runs, as `run_file`")
-        job = await asyncio.to_thread(jobs.submit, data, principal.name)
+        job = await asyncio.to_thread(jobs.submit, data, principal.name, upload)
         response.headers["Location"] = f"/api/jobs/{job.record.id}"
         return JobOut.of(job)
 
@@ -357,8 +363,8 @@ def api(jobs: Jobs) -> APIRouter:
 
     @router.post("/jobs/{job}/inputs", responses=fault_responses(404, 409, 503), tags=["jobs"])
     def add_inputs(job: JobId, wanted: InputsIn) -> JobOut:
-        """Queue an ended job again, with more inputs. They are curated with the settings that it has."""
-        return JobOut.of(jobs.add(job, wanted.uris))
+        """Queue a job that has ended or waits for uploads, with more inputs. They are curated with its settings."""
+        return JobOut.of(jobs.add(job, wanted.uris, wanted.uploads))
 
     @router.get("/jobs/{job}/exports", responses=fault_responses(404), tags=["jobs"], dependencies=[needs("read")])
     def list_exports(job: JobId) -> list[ExportOut]:

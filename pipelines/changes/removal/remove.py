@@ -39,6 +39,7 @@ from pipelines.choices.review import marks
 from pipelines.errors import Refused
 from pipelines.export.shards.card import exported_clips, renew_card
 from pipelines.inputs.removed import Removed, add_removed, identities
+from pipelines.inputs.uploads import delete_uploads
 from pipelines.search.index import update_index
 from pipelines.search.user_cache import delete_cached
 from pipelines.spec import SpecError
@@ -180,6 +181,7 @@ def _finish(dataset: Dataset, journal: dict[str, Any], show: Show) -> list[str]:
     storage = dataset.storage
     videos = [Removed(*each) for each in journal["videos"]]
     add_removed(storage, videos)
+    delete_uploads(storage, (each.source_uri for each in videos))
     show("updating decisions")
     decisions.drop_rows(dataset, journal["seconds"])
     purge_versions(storage, journal["seconds"], show)

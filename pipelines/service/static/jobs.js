@@ -1,5 +1,7 @@
 // The service's page of jobs: the cluster, the form for a new job, and the list, which it keeps up to date.
 import {ask, ROOT} from "./ask.js";
+import {Picker} from "./upload.js";
+import {count, counted} from "./words.js";
 
 const list = document.getElementById("jobs"), form = document.getElementById("submit");
 const trouble = document.getElementById("trouble"), said = document.getElementById("said");
@@ -7,7 +9,7 @@ const search = document.getElementById("search"), sort = document.getElementById
 const shown = new Map();
 const POLL_MS = 2000, NODES_UNFOLDED = 4;
 const ENDED = ["succeeded", "failed", "cancelled"], ACTIVE = ["running", "starting", "stopping"];
-const STATES = [...ACTIVE, "queued", "failed", "cancelled", "succeeded"];
+const STATES = [...ACTIVE, "uploading", "queued", "failed", "cancelled", "succeeded"];
 const ACTIONS = {curate: "submitted", add: "videos added", score: "scores added", resume: "resumed", train: "submitted"};
 const ORDERS = {
   newest: (a, b) => (b.job.history[0] ?? b.job).submitted.localeCompare((a.job.history[0] ?? a.job).submitted),
@@ -34,8 +36,6 @@ function clock(seconds) {
   return `${Math.floor(seconds / 3600)} h ${Math.floor(seconds % 3600 / 60)} min`;
 }
 
-const count = number => number.toLocaleString("en", {maximumFractionDigits: 1}).replaceAll(",", "\u202f");
-const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 const lines = text => text.split("\n").map(line => line.trim()).filter(Boolean);
 const date = time => new Date(time).toLocaleString([], {dateStyle: "medium", timeStyle: "short"});
 const tookSeconds = turn => turn.finished && turn.started >= turn.submitted ? (new Date(turn.finished) - new Date(turn.started)) / 1000 : 0;
@@ -92,15 +92,36 @@ document.addEventListener("change", event => {
   event.target.value = "";
 });
 
+// A form's drop zone, unless uploads are off. With files in it, or with `isOptional`, the form needs no other videos.
+function pickerOf(parent, uris, isOptional = false) {
+  const node = parent.querySelector(".picker");
+  const picker = node && new Picker(node, () => { uris.required = !isOptional && !picker.files.size; });
+  uris.required = !isOptional;
+  return picker;
+}
+
+const chosen = form && pickerOf(form, form.elements["input.uris"]);
+
+// The upload runs in the job's own row, where it can also be repeated.
+function uploadTo(job) {
+  const parts = draw(job, null);
+  arrange();
+  const {adding, picker} = openAdding(parts);
+  picker.takeFrom(chosen);
+  adding.requestSubmit();
+}
+
 form?.addEventListener("submit", async event => {
   event.preventDefault();
   mark({});
   said.className = "said";
   said.textContent = "Checking …";
   try {
-    const job = await ask("POST", "/api/jobs", spec());
-    said.textContent = `${job.id} is in the queue.`;
+    const hasFiles = chosen?.files.size > 0;
+    const job = await ask("POST", hasFiles ? "/api/jobs?upload=true" : "/api/jobs", spec());
+    said.textContent = hasFiles ? "" : `${job.id} is in the queue.`;
     document.getElementById("new").open = false;
+    if (hasFiles) uploadTo(job);
     refresh();
   } catch (error) {
     said.className = "said bad";
@@ -109,20 +130,28 @@ form?.addEventListener("submit", async event => {
   }
 });
 
-function addingForm(id) {
+function openAdding(parts) {
   const adding = document.getElementById("adding").content.firstElementChild.cloneNode(true);
+  const {id} = parts.job, isWaiting = parts.job.state === "uploading";
+  const fields = adding.querySelector("fieldset"), fault = adding.querySelector(".said");
   adding.classList.add("whole");
+  parts.node.append(adding);
+  const picker = pickerOf(adding, adding.elements.uris, isWaiting);
   adding.addEventListener("submit", async event => {
     event.preventDefault();
+    const uris = lines(adding.elements.uris.value), hasFiles = picker?.files.size > 0;
+    [fields.disabled, parts.add.disabled, fault.textContent, parts.uploaded.textContent] = [true, true, "", ""];
     try {
-      await ask("POST", `/api/jobs/${id}/inputs`, {uris: lines(adding.elements.uris.value)});
+      if (hasFiles) parts.uploaded.textContent = await picker.send(id);
+      await ask("POST", `/api/jobs/${id}/inputs`, {uris, uploads: hasFiles || (isWaiting && !uris.length)});
       adding.remove();
       refresh();
     } catch (error) {
-      adding.querySelector(".said").textContent = error.message;
+      fault.textContent = error.message;
     }
+    fields.disabled = parts.add.disabled = false;
   });
-  return adding;
+  return {adding, picker};
 }
 
 function entry(id, isRun) {
@@ -130,7 +159,7 @@ function entry(id, isRun) {
     node: make("div"), name: make("span", id, "name"), state: make("span"), sent: make("p", "", "soft"),
     result: make("p", "", "result"), counts: make("p", "", "soft"), links: make("p", "", "soft links"), acts: make("div", undefined, "actions"),
     bar: make("progress", undefined, "whole"), status: make("p", "", "status whole"), errors: make("p", "", "soft whole"),
-    history: make("details", undefined, "history whole"), log: make("pre", "", "log whole"),
+    history: make("details", undefined, "history whole"), log: make("pre", "", "log whole"), uploaded: make("p", "", "soft whole"),
   };
   const head = make("div"), outcome = make("div");
   head.append(parts.name, parts.state, parts.sent);
@@ -138,7 +167,7 @@ function entry(id, isRun) {
   parts.history.append(make("summary", "History"), make("div"));
   parts.log.hidden = true;
   parts.node.dataset.job = id;
-  parts.node.append(head, outcome, parts.acts, parts.bar, parts.status, parts.errors, parts.history, parts.log);
+  parts.node.append(head, outcome, parts.acts, parts.bar, parts.status, parts.errors, parts.uploaded, parts.history, parts.log);
   const button = (name, text, what) => {
     parts[name] = make("button", text);
     parts[name].addEventListener("click", async () => {
@@ -157,7 +186,7 @@ function entry(id, isRun) {
   button("add", "Add videos", async () => {
     const adding = parts.node.querySelector(".adding");
     if (adding) adding.remove();
-    else parts.node.appendChild(addingForm(id)).elements.uris.focus();
+    else openAdding(parts).adding.querySelector("button, textarea").focus();
   });
   button("cancel", isRun ? "Stop" : "Cancel", () => ask("POST", `/api/jobs/${id}/cancel`));
   button("resume", "Resume", () => ask("POST", `/api/jobs/${id}/resume`));
@@ -241,13 +270,13 @@ function draw(job, progress) {
   }
   parts.bar.hidden = !ACTIVE.includes(job.state);
   parts.train.hidden = !progress?.kept?.clips || list.dataset.may !== "true";
-  parts.live.hidden = isRun || ended || job.state === "queued";
+  parts.live.hidden = isRun || ended || ["queued", "uploading"].includes(job.state);
   parts.open.hidden = !isRun && !progress?.sources_done; // without clips its pages say what went wrong
   parts.cancel.hidden = ended || !mine;
   parts.resume.hidden = !ended || job.state === "succeeded" || !mine;
   parts.retry.hidden = !ended || !mine || !progress?.failed;
   parts.remove.hidden = !ended || !mine;
-  parts.add.hidden = isRun || parts.remove.hidden;
+  parts.add.hidden = isRun || !mine || !(ended || job.state === "uploading");
   return parts;
 }
 
@@ -268,6 +297,7 @@ function drawQueue({paused_by}) {
 
 async function refresh() {
   try {
+    const earlier = [...shown.keys()]; // a job that is submitted meanwhile is not in the answer
     const jobs = await ask("GET", "/api/jobs");
     for (const job of jobs) {
       const known = shown.get(job.id), hasEndedBefore = job.finished && known?.progress && known.job.finished === job.finished;
@@ -279,7 +309,7 @@ async function refresh() {
         if (text !== parts.log.textContent) { parts.log.textContent = text || "Nothing yet."; parts.log.scrollTop = parts.log.scrollHeight; }
       }
     }
-    for (const id of shown.keys()) if (!jobs.some(job => job.id === id)) shown.delete(id);
+    for (const id of earlier) if (!jobs.some(job => job.id === id)) shown.delete(id);
     arrange();
     drawQueue(await ask("GET", "/api/queue"));
     trouble.hidden = true;

@@ -1,6 +1,8 @@
 """`serve` and `dashboard` through nginx, with TLS and under a path."""
 
+import re
 from collections.abc import Iterator
+from itertools import repeat
 from pathlib import Path
 
 import httpx
@@ -168,3 +170,75 @@ def test_a_bad_public_url_or_one_without_a_token_is_refused(tmp_path: Path, name
     done = command(name, tmp_path, "--public-url", url, CLIPMILL_TOKENS=str(tmp_path / "tokens.json"))
     assert done.exit_code == 2
     assert words in " ".join(done.stderr.split())
+
+
+def test_a_folder_is_uploaded_and_only_what_did_not_arrive_is_sent_again(
+    served: Proxied, browser: Browser, folder: Path, tmp_path: Path
+) -> None:
+    files = {"a.mov": bytes(3 << 20), "b.mp4": b"second", "more/c.mp4": b"third", "a.txt": b"a cat"}
+    for name, data in (files | {"photo.jpg": b"no video", ".DS_Store": b"hidden"}).items():
+        (tmp_path / "trip" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "trip" / name).write_bytes(data)
+    with served.logged_in(browser, "/jobs") as page:
+        sent: list[str] = []
+        page.on("request", lambda each: each.method == "PUT" and sent.append(each.url.rpartition("%2F")[2]))
+        page.route("**/uploads?name=trip%2Fb.mp4", lambda route: route.abort(), times=1)
+        page.get_by_text("New job").click()
+        with page.expect_file_chooser() as chooser:
+            page.get_by_role("button", name="Choose a folder").click()
+        chooser.value.set_files(tmp_path / "trip")
+        expect(page.locator("#submit output")).to_have_text("5 files, 3.1 MB.")
+        page.locator("[name='output']").fill("phone")
+        page.get_by_role("button", name="Submit").click()
+        job = page.locator("[data-job='phone']")
+        expect(job).to_contain_text("1 file of 4 did not arrive (trip/b.mp4")
+        expect(job.locator(".state")).to_have_text("uploading")
+        sent.clear()
+        job.get_by_role("button", name="Add", exact=True).click()
+        expect(job.locator(".state")).to_have_text("starting")
+        expect(job).to_contain_text("2 videos had arrived before. Left out trip/photo.jpg: it is neither a video")
+        assert sorted(sent) == ["a.txt", "b.mp4"]
+    stored = folder / "data/phone/uploads/trip"
+    assert {str(path.relative_to(stored)): path.read_bytes() for path in stored.rglob("*.*")} == files
+
+
+def test_a_folder_is_dropped_on_a_dataset(served: Proxied, browser: Browser, folder: Path, tmp_path: Path) -> None:
+    names = {f"{number}.mp4" for number in range(3)}
+    (tmp_path / "day/late").mkdir(parents=True)
+    for name in names:
+        (tmp_path / "day/late" / name).write_text(name)
+    with served.http("submit") as http:
+        spec = {"input": {"uris": [str(folder / "films")]}, "output": "older", "scores": {"text": "off"}}
+        assert http.post("/api/jobs", json=spec).status_code == 201
+        http.post("/api/jobs/older/cancel")
+    with served.logged_in(browser, "/jobs") as page:
+        job = page.locator("[data-job='older']")
+        job.get_by_role("button", name="Add videos").click()
+        zone = job.locator(".picker").bounding_box()
+        dragged = {"items": [], "files": [str(tmp_path / "day")], "dragOperationsMask": 1}
+        mouse = page.context.new_cdp_session(page)
+        for step in ("dragEnter", "dragOver", "drop"):
+            mouse.send(
+                "Input.dispatchDragEvent", {"type": step, "x": zone["x"] + 9, "y": zone["y"] + 9, "data": dragged}
+            )
+        expect(job.locator("output")).to_have_text("3 files, 15 B.")
+        job.get_by_role("button", name="Add", exact=True).click()
+        expect(job).to_contain_text("videos added")
+    assert {path.name for path in (folder / "data/older/uploads/day/late").iterdir()} == names
+
+
+@pytest.mark.parametrize("size_mb", [200, pytest.param(2000, marks=pytest.mark.long)])
+def test_an_upload_is_not_held_in_memory(served: Proxied, folder: Path, size_mb: int) -> None:
+    def peak_mb() -> float:
+        return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{served.pid}/status").read_text())[1]) / 1000
+
+    with served.http("submit") as http:
+        assert http.post("/api/jobs?upload=true", json={"output": "large", "scores": {"text": "off"}}).is_success
+        before_mb, length = peak_mb(), {"Content-Length": str(size_mb * 10**6)}
+        answer = http.put("/api/jobs/large/uploads?name=a.mp4", content=repeat(bytes(10**6), size_mb), headers=length)
+        assert answer.status_code == 204
+        print(f"{size_mb} MB raised the peak by {peak_mb() - before_mb:.1f} MB")
+        assert peak_mb() - before_mb < 100
+        assert (folder / "data/large/uploads/a.mp4").stat().st_size == size_mb * 10**6
+        http.post("/api/jobs/large/cancel")
+        assert http.delete("/api/jobs/large").status_code == 204

@@ -53,6 +53,7 @@ OPERATIONS = [
     ("POST", "/api/jobs/{job}/score"), ("POST", "/api/jobs/{job}/inputs"), ("GET", "/api/jobs/{job}/holders"),
     ("GET", "/api/cluster"), ("GET", "/api/queue"), ("POST", "/api/queue/pause"), ("POST", "/api/queue/resume"),
     ("POST", "/api/runs"), ("POST", "/api/runs/check"), ("GET", "/api/jobs/{job}/recipe"),
+    ("POST", "/api/jobs/{job}/uploads/check"), ("PUT", "/api/jobs/{job}/uploads"),
 ]  # fmt: skip
 
 

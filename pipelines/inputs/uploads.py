@@ -1,0 +1,32 @@
+"""`uploads/` in a dataset: the videos that were sent to the service. They are the only inputs inside an output."""
+
+import os
+from collections.abc import Iterable
+
+from curation.dataset.storage import Storage
+from curation.fetch.location import local_path
+from curation.fetch.store_urls import spellings
+from pipelines.inputs._sidecars import SUFFIXES, names_beside
+
+FOLDER = "uploads"
+CAPTION_SUFFIXES = (*SUFFIXES, ".csv", ".tsv", ".jsonl", ".parquet", ".xlsx")
+"""Of the sidecars and tables that a job reads beside its videos."""
+
+
+def delete_uploads(storage: Storage, uris: Iterable[str]) -> None:
+    """Delete those of these videos that were uploaded to this dataset, with their sidecars."""
+    for uri in uris:
+        if name := upload_name(storage, uri):
+            storage.each(storage.remove, [f"{FOLDER}/{each}" for each in (name, *names_beside(name))])
+
+
+def upload_name(storage: Storage, uri: str) -> str | None:
+    """Return the path below `FOLDER`; None for a video that lies elsewhere."""
+    if not storage.is_local:
+        folders = spellings(f"{storage.url(FOLDER)}/")
+    elif (path := local_path(uri)) is not None:
+        # A link in place of the folder leads to files that are not the dataset's, so that one is not followed.
+        uri, folders = os.path.realpath(path), [f"{os.path.realpath(storage.path())}/{FOLDER}/"]
+    else:
+        return None
+    return next((uri.removeprefix(folder) for folder in folders if uri.startswith(folder)), None)

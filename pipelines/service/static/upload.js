@@ -1,0 +1,151 @@
+// Choosing files or a folder, and sending those that a job does not have yet.
+import {ask, ROOT} from "./ask.js";
+import {bytes, counted} from "./words.js";
+
+const CHECKED_AT_ONCE = 1000, NAMES_SHOWN = 5;
+let sending = 0;
+
+const isHidden = name => name.split("/").some(part => part.startsWith("."));
+const sizeOf = files => files.reduce((sum, file) => sum + file.size, 0);
+
+async function* filesBelow(entry) {
+  if (entry.isFile) {
+    yield [entry.fullPath.slice(1), await new Promise((done, fail) => entry.file(done, fail))];
+    return;
+  }
+  const reader = entry.createReader();
+  for (;;) { // it gives a hundred at a time
+    const entries = await new Promise((done, fail) => reader.readEntries(done, fail));
+    if (!entries.length) return;
+    for (const each of entries) yield* filesBelow(each);
+  }
+}
+
+function put(job, name, file, showSent) {
+  return new Promise((done, fail) => {
+    const request = new XMLHttpRequest(); // fetch does not say how much it has sent
+    request.open("PUT", `${ROOT}/api/jobs/${job}/uploads?${new URLSearchParams({name})}`);
+    request.responseType = "json";
+    request.upload.onprogress = event => showSent(event.loaded);
+    request.onerror = () => fail(new Error("the connection was lost, or the file cannot be read"));
+    request.onload = () => request.status === 204 ? done() : fail(new Error(request.response?.detail ?? `the proxy answers ${request.status}`));
+    request.send(file);
+  });
+}
+
+function leftOutWords(leftOut) {
+  const byReason = new Map();
+  for (const [name, why] of leftOut) byReason.set(why, [...byReason.get(why) ?? [], name]);
+  return [...byReason].map(([why, names]) => {
+    const more = names.length > NAMES_SHOWN ? ` and ${names.length - NAMES_SHOWN} more` : "";
+    return `Left out ${names.slice(0, NAMES_SHOWN).join(", ")}${more}: ${why}.`;
+  });
+}
+
+// The drop zone of a form. `changed` is called when files are chosen or cleared.
+export class Picker {
+  files = new Map(); // by their names in the job
+  #twins = new Map();
+
+  constructor(node, changed) {
+    Object.assign(this, {node, changed, status: node.querySelector("output"), bar: node.querySelector("progress")});
+    for (const input of node.querySelectorAll("input")) {
+      input.previousElementSibling.onclick = () => input.click();
+      input.onchange = () => {
+        for (const file of input.files) this.#add(file.webkitRelativePath || file.name, file);
+        input.value = "";
+        this.#draw();
+      };
+    }
+    node.querySelector(".clear").onclick = () => this.clear();
+    node.ondragover = () => node.classList.add("over");
+    node.ondragleave = () => node.classList.remove("over");
+    node.ondrop = event => this.#drop(event).catch(error => { this.status.textContent = `The files cannot be read: ${error.message}`; });
+  }
+
+  async #drop(event) {
+    this.node.classList.remove("over");
+    if (this.node.closest(":disabled")) return;
+    const items = [...event.dataTransfer.items].filter(item => item.kind === "file");
+    const dropped = items.map(item => item.webkitGetAsEntry() ?? item.getAsFile()); // the items last only until the first await
+    this.status.textContent = "Reading the folder …";
+    for (const each of dropped) {
+      if (each instanceof File) this.#add(each.name, each);
+      else for await (const [name, file] of filesBelow(each)) this.#add(name, file);
+    }
+    this.#draw();
+  }
+
+  #add(name, file) {
+    if (isHidden(name)) return;
+    if ((this.files.get(name)?.size ?? file.size) === file.size) this.files.set(name, file);
+    else this.#twins.set(`a second ${name}`, "another chosen file has that name");
+  }
+
+  #draw() {
+    const files = [...this.files.values()];
+    this.status.textContent = files.length ? [`${counted(files.length, "file")}, ${bytes(sizeOf(files))}.`, ...leftOutWords(this.#twins)].join(" ") : "";
+    this.node.querySelector(".clear").hidden = !files.length;
+    this.changed();
+  }
+
+  clear() {
+    [this.files, this.#twins] = [new Map(), new Map()];
+    this.#draw();
+  }
+
+  takeFrom(other) {
+    [this.files, this.#twins] = [other.files, other.#twins];
+    other.clear();
+    this.#draw();
+  }
+
+  // Returns what happened, in words. Throws if a file has not arrived; the next call then sends only those.
+  async send(job) {
+    sending++;
+    try {
+      const {missing, arrived, leftOut} = await this.#check(job);
+      await this.#sendAll(job, missing);
+      const before = arrived.length ? [`${counted(arrived.length, "video")} had arrived before.`] : [];
+      const words = [`Uploaded ${counted(missing.length, "file")}.`, ...before, ...leftOutWords(leftOut)].join(" ");
+      if (!missing.length && !arrived.length) throw new Error(words);
+      return words;
+    } finally {
+      sending--;
+      this.bar.hidden = true;
+      this.#draw();
+    }
+  }
+
+  async #check(job) {
+    const sizes = [...this.files].map(([name, file]) => [name, file.size]);
+    const found = {missing: [], arrived: [], leftOut: [...this.#twins]};
+    for (let first = 0; first < sizes.length; first += CHECKED_AT_ONCE) {
+      const some = await ask("POST", `/api/jobs/${job}/uploads/check`, {sizes: Object.fromEntries(sizes.slice(first, first + CHECKED_AT_ONCE))});
+      found.missing.push(...some.missing);
+      found.arrived.push(...some.arrived);
+      found.leftOut.push(...Object.entries(some.left_out));
+    }
+    return found;
+  }
+
+  async #sendAll(job, names) {
+    const total = sizeOf(names.map(name => this.files.get(name))), failed = [];
+    let before = 0;
+    Object.assign(this.bar, {hidden: false, max: total || 1});
+    for (const [index, name] of names.entries()) {
+      const showSent = sent => {
+        this.bar.value = before + sent;
+        this.status.textContent = `${bytes(before + sent)} of ${bytes(total)} · file ${index + 1} of ${names.length}: ${name}`;
+      };
+      showSent(0);
+      await put(job, name, this.files.get(name), showSent).catch(error => failed.push(`${name}: ${error.message}`));
+      before += this.files.get(name).size;
+    }
+    if (failed.length) throw new Error(`${counted(failed.length, "file")} of ${names.length} did not arrive (${failed[0]}). Press Add to send the rest.`);
+  }
+}
+
+addEventListener("beforeunload", event => sending && event.preventDefault());
+// A file that is dropped beside the zone would replace the page.
+for (const name of ["dragover", "drop"]) addEventListener(name, event => event.dataTransfer.types.includes("Files") && event.preventDefault());
