@@ -36,7 +36,7 @@ from pipelines.dashboard.page import background, fault, frame, head, html, notic
 from pipelines.dashboard.proxy import PublicUrl, answer_only_at
 from pipelines.dashboard.registry import Registry, Runs, real_place
 from pipelines.dashboard.run_page.folder import datasets_of
-from pipelines.dashboard.run_page.routes import run_routes
+from pipelines.dashboard.run_page.routes import Controls, run_routes
 from pipelines.dashboard.shards_page.routes import shards_routes
 from pipelines.dashboard.statistics_page import read_statistics, show_edges, show_statistics
 from pipelines.dashboard.view import View, read_view
@@ -56,6 +56,7 @@ def attach(
     runs: Runs | None = None,
     train_link: str = "",
     root_path: str = "",
+    run_controls: Controls | None = None,
 ) -> None:
     """Add the dashboard of these datasets to an application, under the path `base` (such as "/dashboard").
 
@@ -69,6 +70,7 @@ def attach(
     `runs_jobs` lets Browse run `clipmill score` on this machine; without it, the page shows the command. It also lets
     a person at this machine export to any folder.
     `runs` get their pages at `base`/r/NAME. `train_link` is the application's page that starts one on `{dataset}`.
+    `run_controls` gives the HTML that the application adds to a run's page.
     `root_path` is the path that a proxy puts before the application's own. Every link begins with it.
     """
     runs = runs or Runs()
@@ -77,7 +79,7 @@ def attach(
     app.include_router(browse_routes(registry, link, home, runs_jobs), prefix=base)
     app.include_router(export_routes(registry, link, home, runs_jobs), prefix=base)
     app.include_router(shards_routes(registry, runs, link, home, train_link), prefix=base)
-    app.include_router(run_routes(runs, registry, link, home), prefix=base)
+    app.include_router(run_routes(runs, registry, link, home, run_controls), prefix=base)
     _pages(registry, runs, link, home)
     pages.on_page_exception(lambda error: _broken(error, link))
     ui.run_with(

@@ -3,6 +3,7 @@
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ from pipelines.dashboard.proxy import PublicUrl, answer_only_at
 from pipelines.service.auth import Failures, Gate, refusal
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.ownership import Ownership
-from pipelines.service.pages import pages
+from pipelines.service.pages import pages, run_controls
 from pipelines.service.routes import Fault, api
 from pipelines.service.run_routes import run_api
 from pipelines.service.tokens import TokenError, TokenStore
@@ -111,7 +112,15 @@ def _attach_dashboard(app: FastAPI, jobs: Jobs, root_path: str) -> None:
         return listed
 
     train_link = root_path + "/jobs/{dataset}/train"
-    attach(app, Registry(datasets), home="Jobs", runs=Runs(runs), train_link=train_link, root_path=root_path)
+    attach(
+        app,
+        Registry(datasets),
+        home="Jobs",
+        runs=Runs(runs),
+        train_link=train_link,
+        root_path=root_path,
+        run_controls=partial(run_controls, jobs),
+    )
 
 
 class _Nothing:

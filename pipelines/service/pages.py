@@ -7,14 +7,17 @@ their token may do. The form is made from the JSON schema of the spec: a new key
 from pathlib import Path
 from typing import Literal
 
+import yaml
 from fastapi import APIRouter, Request
-from starlette.responses import RedirectResponse, Response
+from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
-from pipelines.service._html import html_page
+from curation.url_secrets import public
+from pipelines.service._html import html_page, render
 from pipelines.service.auth import LOCAL, Failures, principal_of
 from pipelines.service.form import folders, sections
-from pipelines.service.jobs import Jobs
+from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.login import login_routes
+from pipelines.service.ownership import check_may_change
 from pipelines.service.tokens import TokenStore
 
 _SCRIPTS = Path(__file__).with_name("static")
@@ -45,13 +48,30 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
             jobs.check_has_dataset(dataset)
         return html_page(request, "train", who=who, may_submit=who.may("submit"), dataset=dataset)
 
+    @router.get("/jobs/{run}/run.yaml")
+    def run_file(run: str) -> Response:
+        if jobs.get(run).record.kind != "run":
+            raise JobError(404, f"{run} is no training run")
+        text = yaml.safe_dump(public(jobs.settings(run)), sort_keys=False, allow_unicode=True)
+        return PlainTextResponse(text, headers={"Cache-Control": "no-store"})
+
     @router.get("/service.js")
     def former_script() -> Response:
         return RedirectResponse("/service/jobs.js", 308)
 
     @router.get("/service/{name}.js")
-    def script(name: Literal["jobs", "train", "ask", "upload", "words"]) -> Response:
+    def script(name: Literal["jobs", "train", "ask", "run", "upload", "words"]) -> Response:
         text = (_SCRIPTS / f"{name}.js").read_bytes()
         return Response(text, media_type="text/javascript", headers={"Cache-Control": "no-cache"})
 
     return router
+
+
+def run_controls(jobs: Jobs, request: Request, run: str) -> str:
+    """Return the HTML that the service adds to a run's page. Raises JobError(404)."""
+    try:
+        check_may_change(jobs, principal_of(request), run)
+        may_change = True
+    except JobError:
+        may_change = False
+    return render(request, "run_controls", record=jobs.get(run).record, may_change=may_change)

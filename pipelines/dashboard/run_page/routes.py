@@ -1,6 +1,6 @@
 """The page's requests. None of them changes anything."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 from urllib.parse import quote
@@ -26,8 +26,11 @@ from pipelines.report import figures
 _TILES = 24  # clips of a step at a time, and its validation videos
 _POLL_MS, _STORE_POLL_MS = 2000, 10_000
 
+Controls = Callable[[Request, str], str]
+"""Returns HTML for the page of the run with that name."""
 
-def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRouter:
+
+def run_routes(runs: Runs, datasets: Registry, base: str, home: str, controls: Controls | None = None) -> APIRouter:
     """The clips of a run are shown only if their dataset is one of `datasets`."""
     router = APIRouter(prefix="/r/{name}", include_in_schema=False)
     charts = Charts()
@@ -52,12 +55,13 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str) -> APIRoute
         return str(getattr(module, macro)(**values))
 
     @router.get("")
-    def page(name: str) -> HTMLResponse:
+    def page(request: Request, name: str) -> HTMLResponse:
         with opened(name) as run:
             poll_ms = _POLL_MS if run.storage.is_local else _STORE_POLL_MS
         settings = {"link": link_of(name), "name": name, "pollMs": poll_ms}
         template = figures.environment().get_template("dashboard/run_page/page.html.j2")
         around = {"head": head(base), "static": static_link(base), "base": base, "home": home}
+        around["controls"] = controls(request, name) if controls else ""
         others = sorted(set(runs.listed()) - {name})
         return HTMLResponse(template.render(name=name, settings=settings, others=others, **around))
 

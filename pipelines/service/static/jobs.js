@@ -1,5 +1,5 @@
 // The service's page of jobs: the cluster, the form for a new job, and the list, which it keeps up to date.
-import {ask, ROOT} from "./ask.js";
+import {ask, askText, ROOT} from "./ask.js";
 import {Picker} from "./upload.js";
 import {count, counted} from "./words.js";
 
@@ -305,7 +305,7 @@ async function refresh() {
       drawLinks(job, jobs);
       const parts = shown.get(job.id);
       if (!parts.log.hidden) {
-        const text = await (await fetch(`${ROOT}/api/jobs/${job.id}/logs`)).text();
+        const text = await askText(`/api/jobs/${job.id}/logs`).catch(error => error.message);
         if (text !== parts.log.textContent) { parts.log.textContent = text || "Nothing yet."; parts.log.scrollTop = parts.log.scrollHeight; }
       }
     }

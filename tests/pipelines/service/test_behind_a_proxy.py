@@ -15,7 +15,7 @@ from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard.page import PAGES
 from pipelines.dashboard.proxy import PublicUrl
 from pipelines.service.app import create_app
-from pipelines.service.record import read_record, write_record
+from pipelines.service.record import RUN_FILE, Record, now, read_record, write_record
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.dashboard.pages import RULES
 from tests.pipelines.fake_ray import FakeRay
@@ -40,6 +40,9 @@ def served(folder: Path, nobody: str) -> Iterator[Proxied]:
     exported_job(service)
     storage = service.jobs.storage("corpus")
     write_record(storage, read_record(storage, "corpus").but(owner="submit"))
+    run = service.jobs.storage("trained")
+    run.write(RUN_FILE, b"output: trained\ndata: {shards: ['https://example.org/0.tar?X-Amz-Signature=secret']}\n")
+    write_record(run, Record("trained", "submit", now(), 1.0, kind="run", action="train", workers="1"))
     arguments = ["serve", folder / "data", "--input", folder / "films", "--address", f"http://{nobody}"]
     with behind_nginx(folder, arguments) as found:
         yield found
@@ -62,7 +65,7 @@ def test_every_page_of_the_service_stays_below_the_public_url(served: Proxied, b
         page.on("response", lambda answer: answer.status < 400 or failed.append(answer.url))
         expect(page.locator("[data-job='corpus']").get_by_role("link", name="Results")).to_be_visible()
         assert links_outside(page, served.url) == []
-        for path in ("/train", *(f"/d/corpus{each}" for each in PAGES)):
+        for path in ("/train", "/r/trained", *(f"/d/corpus{each}" for each in PAGES)):
             page.goto(served.url + path)
             page.get_by_role("link", name="Jobs").wait_for()
             assert links_outside(page, served.url) == [], path
@@ -94,6 +97,28 @@ def test_a_decision_is_saved_over_the_websocket_and_a_video_seeks(
     with served.http("read") as http:
         part = http.get(f"/d/corpus/clip/{clip.clip_id}.mp4", headers={"Range": "bytes=100-199"})
     assert (part.status_code, part.content) == (206, clip.read_bytes(stored=True)[100:200])
+
+
+def test_the_owner_stops_and_resumes_a_run_on_its_page(served: Proxied, browser: Browser) -> None:
+    with served.logged_in(browser, "/r/trained") as page:
+        state = page.locator("#summary .state")
+        expect(state).to_have_text("starting")
+        page.get_by_text("Log", exact=True).click()
+        expect(page.locator("#run-log")).to_contain_text("log of")
+        page.get_by_text("Run file", exact=True).click()
+        expect(page.locator("#run-file")).to_contain_text("https://example.org/0.tar")
+        expect(page.locator("#run-file")).not_to_contain_text("secret")
+        page.get_by_role("button", name="Stop").click()
+        expect(state).to_have_text("cancelled")
+        expect(page.locator("#summary")).to_contain_text("stopped by submit")
+        page.get_by_role("button", name="Resume").click()
+        expect(state).to_have_text("starting")
+        expect(page.get_by_role("button", name="Resume")).to_be_hidden()
+    with served.logged_in(browser, "/r/trained", "read") as page:
+        expect(page.locator("#controls")).to_contain_text("Started by submit. Only they or an admin")
+        page.get_by_text("Log", exact=True).click()
+        expect(page.locator("#run-log")).to_contain_text("log of")
+        expect(page.locator("#controls").get_by_role("button")).to_have_count(0)
 
 
 def test_the_command_line_works_through_the_proxy(served: Proxied, folder: Path) -> None:

@@ -111,7 +111,7 @@ def test_the_form_makes_the_job_of_submit_for_each_preset_and_profile(
         expect(page.locator("[name='decision.preset']")).to_have_value("clean")
 
         def from_form(name: str) -> dict:
-            page.get_by_label("Videos (one per line)").fill(str(videos))
+            page.get_by_label("Videos on the server (one per line)").fill(str(videos))
             page.get_by_label("Name", exact=True).first.fill(name)
             page.get_by_role("button", name="Submit").click()
             expect(page.locator("#said")).to_have_text(f"{name} is in the queue.", timeout=60_000)
