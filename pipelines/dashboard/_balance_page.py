@@ -18,8 +18,9 @@ from curation.decisions.score_table import SchemaError
 from curation.decisions.trims import delivered_s
 from pipelines.catalog.dataset import DatasetError
 from pipelines.dashboard._page_work import Abandoned, query
+from pipelines.dashboard._scoring import Action, without_advice
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.page import dressed, html
+from pipelines.dashboard.page import dressed, html, part
 from pipelines.dashboard.save_dialog import SaveDialog, save_decision
 from pipelines.dashboard.view import View, view_of
 from pipelines.report import figures
@@ -40,6 +41,7 @@ class Told:
     best: str
     note: str = ""
     by: str | None = None
+    offer: Action | None = None
 
 
 def read_balance(dataset: OpenDataset, view: View, most: int) -> Told:
@@ -56,7 +58,8 @@ def read_balance(dataset: OpenDataset, view: View, most: int) -> Told:
     try:
         groups = balance_groups(scores, balance, before, after, _EXAMPLES)
     except RulesError as error:
-        told.note = f"There are no clusters: {str(error).partition(': ')[2]}."
+        why, told.offer = without_advice(str(error).partition(": ")[2])
+        told.note = f"There are no clusters: {why}."
         return told
     told.count = len(groups)
     rows = dataset.rows(place for group in groups[:most] for place in group.examples)
@@ -115,7 +118,9 @@ class BalancePage:
         await self.refresh()
 
     def _refuse(self, error: Exception) -> None:
-        self.note.text = str(error).removeprefix("rules.")
+        self.note.text, offer = without_advice(str(error).removeprefix("rules."))
+        if offer:
+            self.body.content = part("offer_embeddings", self.link)
         self.save.set_enabled(False)
 
     async def _show_more(self) -> None:

@@ -75,7 +75,9 @@ class _Scoring(BaseModel):
     action: _scoring.Action | Literal["stop"]
 
 
-def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = False) -> APIRouter:
+def browse_routes(
+    registry: Registry, base: str, home: str, runs_jobs: bool = False, queue: _scoring.Queue | None = None
+) -> APIRouter:
     router = APIRouter(prefix="/d/{name}", include_in_schema=False)
     images: dict[str, np.ndarray] = {}
     long_requests = LongRequests()
@@ -108,7 +110,7 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     @router.get("/browse")
     def page(request: Request, name: str) -> HTMLResponse:
         settings = {"link": f"{base}/d/{name}", "page": PAGE, "mayChange": request.scope.get("may_change", True)}
-        settings |= {"runsJobs": runs_jobs, "mostStripImages": MOST_IMAGES, "screen": SCREEN}
+        settings |= {"mostStripImages": MOST_IMAGES, "screen": SCREEN}
         here = "review" if "review" in request.query_params else "browse"
         template = figures.environment().get_template("dashboard/browse.html.j2")
         links = navigation(registry, name, f"/{here}", base, home)
@@ -170,14 +172,19 @@ def browse_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             return status | _scoring.outstanding(Browser(data, view))
 
     @router.get("/browse/scoring/command")
-    def scoring_command(request: Request, name: str, action: _scoring.Action) -> dict[str, str]:
+    def scoring_command(request: Request, name: str, action: _scoring.Action) -> dict[str, Any]:
         with opened(name) as data:
             decision = read_view(data, request.query_params).saved
-            return _scoring.described(data.dataset, decision, action, runs_jobs)
+            return _scoring.described(data.dataset, decision, action, runs_jobs, has_queue=queue is not None)
 
     @router.post("/browse/scoring")
     def score(request: Request, name: str, asked: _Scoring) -> dict[str, Any]:
         _check_may_change(request)
+        if queue is not None and asked.action != "stop":
+            with opened(name) as data:
+                wanted = _scoring.for_queue(data.dataset, read_view(data, request.query_params).saved, asked.action)
+            queue(name, wanted)
+            return {"queuedAt": f"{base}/"}
         if not runs_jobs:
             raise HTTPException(403, "this dashboard does not start jobs; run the command instead")
         with opened(name) as data, data.lock:

@@ -6,6 +6,7 @@ from functools import partial
 import cv2
 from nicegui import ui
 
+from pipelines.catalog.words.formatting import counted
 from pipelines.choices.review.marks import Mark, find_marks, settle_mark
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import background, html, may_change, part
@@ -41,7 +42,7 @@ class MarksPage:
                     dismiss.props("flat no-caps").set_enabled(bool(mark.missed or mark.overlaid))
 
     def _show(self, done: int, videos: int) -> None:
-        self._status.text = f"Searching: {done} of {videos} videos"
+        self._status.text = f"Searching: {done} of {counted(videos, 'video')}"
 
     async def _learn(self) -> None:
         if may_change():

@@ -90,7 +90,7 @@ class _Progress:
         if self._last is None or time.monotonic() < self._drawn_at + _DRAW_S:
             return
         step, done, parts = self._last
-        words = f"{step[:1].upper()}{step[1:]}: {formatting.count(done)} of {formatting.count(parts)} files"
+        words = f"{step[:1].upper()}{step[1:]}: {formatting.count(done)} of {formatting.counted(parts, 'file')}"
         self._set(f'<span>{escape(words)}</span><progress value="{done}" max="{parts}"></progress>')
         self._drawn_at = time.monotonic()
 

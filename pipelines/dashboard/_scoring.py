@@ -1,6 +1,7 @@
 """Captions for the kept clips that have none, scores for corrected clips, and short shots, started from Browse.
 
 Each runs `clipmill` in a process of its own: models take gigabytes that the dashboard would never give back.
+A service puts the scorings into its queue instead. Other pages link to Browse with `?offer=ACTION`.
 """
 
 import atexit
@@ -9,6 +10,8 @@ import shlex
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
+from itertools import pairwise
 from typing import Any, Literal
 
 from curation.clips.correction import CORRECTION, correction_of
@@ -24,10 +27,25 @@ from pipelines.dashboard._browser import Browser
 from pipelines.job.lowered_minimum import NAME as LOWERED
 from pipelines.job.status.live import read_live
 from pipelines.spec import SpecError
-from pipelines.spec.changes import resolve
+from pipelines.spec.changes import Scoring, resolve
 
-Action = Literal["caption", "score", "short"]
-_ACTIVITIES: dict[Action, str] = {"caption": "captioning", "score": "scoring", "short": "adding short shots"}
+Action = Literal["caption", "score", "short", "embed", "rescore"]
+Queue = Callable[[str, Scoring], object]
+"""Puts a scoring of the dataset with that name into a service's queue."""
+_ACTIVITIES: dict[Action, str] = {
+    "caption": "captioning",
+    "score": "scoring",
+    "short": "adding short shots",
+    "embed": "embedding",
+    "rescore": "scoring",
+}
+_EMBEDDING = "models.profile=offline"
+_ADVICE = re.compile(r";[^;`]*`clipmill score [^`]*?(?P<option>--set models.profile=offline|--decision [^ `]+)`$")
+_NOTES: dict[Action, str] = {
+    "embed": "Every clip gets an embedding, and the other scores of the profile offline. Its models run on a CPU.",
+    "rescore": "The kept clips get the scores that are missing or stale. Then write their shards again.",
+}
+_QUEUED = "The job goes into the queue again, and gives the kept clips the scores and captions that they lack."
 SHORT_MIN_S = 1.0
 """The `clips.min` that Browse offers. Wan's shortest useful piece, 17 frames at 16 fps, takes a little more."""
 _NEW_CAPTIONER = (
@@ -68,23 +86,46 @@ def _command(dataset: Dataset, decision: str | None, action: Action) -> list[str
     """Raises DatasetError if it needs a saved decision, and there is none."""
     if action == "short":
         return ["clipmill", "curate", "--add", "-o", str(dataset), "--set", f"clips.min={SHORT_MIN_S:g}s"]
+    if action == "embed":
+        return ["clipmill", "score", str(dataset), "--set", _EMBEDDING]
     if decision is None:
         raise DatasetError("save these rules on the Decide page first")
     if action == "caption":
         return caption_command(dataset, decision)
-    return ["clipmill", "score", str(dataset), "--decision", decision, "--only", "corrected"]
+    command = ["clipmill", "score", str(dataset), "--decision", decision]
+    return command if action == "rescore" else [*command, "--only", "corrected"]
 
 
-def described(dataset: Dataset, decision: str | None, action: Action, runs_here: bool) -> dict[str, str]:
-    """The action's command, and a `note` if the user must know something before it runs."""
-    command, note = _command(dataset, decision, action), ""
-    if not runs_here:
+def without_advice(message: str) -> tuple[str, Action | None]:
+    """Return a message without its advice to run a command that Browse offers, and that action, if there is one."""
+    if (found := _ADVICE.search(message)) is None:
+        return message, None
+    return message[: found.start()], "embed" if found["option"].startswith("--set") else "rescore"
+
+
+def for_queue(dataset: Dataset, decision: str | None, action: Action) -> Scoring:
+    """Return the action as a service takes it, which knows no `--only`. Raises DatasetError."""
+    if action == "short":
+        raise DatasetError("the service cannot add short shots; run the command instead")
+    changes = [value for option, value in pairwise(_command(dataset, decision, action)) if option == "--set"]
+    return Scoring(tuple(changes), None if action == "embed" else decision)
+
+
+def described(
+    dataset: Dataset, decision: str | None, action: Action, runs_here: bool, has_queue: bool = False
+) -> dict[str, Any]:
+    """The action's command, whether the page can start it, and a `note` if the user must know something before."""
+    command, note = _command(dataset, decision, action), _NOTES.get(action, "")
+    can_start = runs_here or (has_queue and action != "short")
+    if not can_start:
         note = "This dashboard does not start jobs. Run this command, then load the page again."
     elif action == "short":
         note = _SHORT_SHOTS
     elif action == "caption" and "--set" in command:
         note = _NEW_CAPTIONER
-    return {"command": shlex.join(command), "note": note}
+    elif not runs_here:
+        note = note or _QUEUED
+    return {"command": shlex.join(command), "note": note, "canStart": can_start}
 
 
 def start(dataset: Dataset, decision: str | None, action: Action) -> "ScoringRun":

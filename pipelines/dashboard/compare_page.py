@@ -15,6 +15,7 @@ from pipelines.catalog.decisions.diff import UNSAVED, diff
 from pipelines.catalog.decisions.files import read_decision, write_unsaved
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import shown_with_outline
+from pipelines.catalog.words.filters import reason_color
 from pipelines.catalog.words.reasons import menu_words, reasons_words
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._page_work import Abandoned, query
@@ -93,7 +94,9 @@ class ComparePage:
             if found[key]:
                 rows = self._rows([clip for clip in found["clips"] if clip["kept_by"] == keeps], keeps)
                 words = menu_words(list(found["reasons"][key]), self.data.parts.known)
-                counts = [(words[reason], clips) for reason, clips in found["reasons"][key].items()]
+                counts = [
+                    (words[reason], clips, reason_color(reason)) for reason, clips in found["reasons"][key].items()
+                ]
                 pieces.append(
                     f'<section class="panel"><h2>Kept by {keeps}, dropped by {drops}</h2>'
                     f'<p class="hint">The reasons of {drops}; a clip can have several.</p>'

@@ -88,7 +88,7 @@ class Export:
         if done is None or not done.total:
             return 0, 0, self._step
         failed = f", {formatting.count(done.errors)} could not be" if done.errors else ""
-        clips = f"{formatting.count(done.clips)} of {formatting.count(done.total)} clips"
+        clips = f"{formatting.count(done.clips)} of {formatting.clip_count(done.total)}"
         return done.clips + done.errors, done.total, self._step or f"{clips}, {formatting.size(done.bytes)}{failed}"
 
     def _show(self) -> None:
@@ -105,9 +105,9 @@ def exported_words(dataset: Dataset, name: str, made: dict[str, Any]) -> str:
     """Return what to say of an export that has ended."""
     if not made["clips"] and not made["errors"]:
         return f"{name} keeps no clip, so no shards were written"
-    text = f"{formatting.count(made['clips'])} clips, {formatting.size(made['bytes'])} in {dataset}/shards/{name}"
+    text = f"{formatting.clip_count(made['clips'])}, {formatting.size(made['bytes'])} in {dataset}/shards/{name}"
     if made["by_hand"]["kept"]:
         text += f", {formatting.count(made['by_hand']['kept'])} of them kept by hand"
     if made["errors"]:
-        text += f"; {formatting.count(made['errors'])} clips could not be exported, see errors.parquet there"
+        text += f"; {formatting.clip_count(made['errors'])} could not be exported, see errors.parquet there"
     return text

@@ -77,7 +77,9 @@ async def save_decision(
     progress = [working.message]
 
     def note(step: str, done: int, parts: int) -> None:  # in the saving thread
-        progress[0] = f"saving {name} on all clips: {step}, {formatting.count(done)} of {formatting.count(parts)} files"
+        progress[0] = (
+            f"saving {name} on all clips: {step}, {formatting.count(done)} of {formatting.counted(parts, 'file')}"
+        )
 
     timer = ui.timer(0.3, lambda: setattr(working, "message", progress[0]))
     try:
@@ -88,7 +90,7 @@ async def save_decision(
     finally:
         timer.cancel()
         working.dismiss()
-    ui.notify(f"saved {name}: {formatting.count(made['clips']['kept'])} clips kept", type="positive")
+    ui.notify(f"saved {name}: {formatting.clip_count(made['clips']['kept'])} kept", type="positive")
     return made
 
 
@@ -103,6 +105,6 @@ def replaced(dataset: Dataset, name: str) -> str:
     clips = old["clips"]
     replaced = {score: each["rule"] for score, each in old["rules"].items() if score != BY_HAND.name}
     rules = "; ".join(f"{score} {formatting.rule_words(rule)}" for score, rule in replaced.items())
-    kept = f"{formatting.count(clips['kept'])} of {formatting.count(clips['candidates'])} clips"
+    kept = f"{formatting.count(clips['kept'])} of {formatting.clip_count(clips['candidates'])}"
     manual = " Its manual choices stay." if BY_HAND.name in old["rules"] else ""
     return f"This replaces {name}, which keeps {kept}: {rules or 'it has no rules'}.{manual}"

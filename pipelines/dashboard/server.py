@@ -23,6 +23,7 @@ from pipelines.dashboard._job_notice import JobNotice, read_job
 from pipelines.dashboard._marks_page import MarksPage
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._page_work import query
+from pipelines.dashboard._scoring import Queue
 from pipelines.dashboard.body_limit import BodyLimit
 from pipelines.dashboard.clip_page import read_clip, show_clip, show_places
 from pipelines.dashboard.compare_page import ComparePage
@@ -57,6 +58,7 @@ def attach(
     train_link: str = "",
     root_path: str = "",
     run_controls: Controls | None = None,
+    queue_scoring: Queue | None = None,
 ) -> None:
     """Add the dashboard of these datasets to an application, under the path `base` (such as "/dashboard").
 
@@ -70,13 +72,14 @@ def attach(
     `runs_jobs` lets Browse run `clipmill score` on this machine; without it, the page shows the command. It also lets
     a person at this machine export to any folder.
     `runs` get their pages at `base`/r/NAME. `train_link` is the application's page that starts one on `{dataset}`.
+    `queue_scoring` lets the pages have scores added by the application instead, which shows the progress at `base/`.
     `run_controls` gives the HTML that the application adds to a run's page.
     `root_path` is the path that a proxy puts before the application's own. Every link begins with it.
     """
     runs = runs or Runs()
     link = root_path + base
     app.include_router(routes(registry), prefix=base)
-    app.include_router(browse_routes(registry, link, home, runs_jobs), prefix=base)
+    app.include_router(browse_routes(registry, link, home, runs_jobs, queue_scoring), prefix=base)
     app.include_router(export_routes(registry, link, home, runs_jobs), prefix=base)
     app.include_router(shards_routes(registry, runs, link, home, train_link), prefix=base)
     app.include_router(run_routes(runs, registry, link, home, run_controls), prefix=base)
@@ -318,4 +321,5 @@ def _nothing(dataset: OpenDataset) -> str:
     total, failed = sum(rows.values()), rows.get("failed", 0)
     if not total:
         return "This dataset is empty so far: no source is finished. The Live page shows the job's progress."
-    return f"This dataset has no clips: of {total} sources {failed} could not be read. The Errors page says why."
+    sources = formatting.counted(total, "source")
+    return f"This dataset has no clips: of {sources} {failed} could not be read. The Errors page says why."

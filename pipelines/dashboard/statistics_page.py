@@ -116,7 +116,7 @@ def _link(dataset: OpenDataset, told: Told, base: str) -> str:
 def _overview(dataset: OpenDataset, told: Told, view: View, link: str) -> str:
     found = told.found
     dropping = [each for each in told.filters if each.alone.clips]
-    rules = {row["filter"]: row["rule"] for row in found["filters"] if "rule" in row}
+    rules = {bound.rule.score: bound.rule.as_data() for bound in told.bounds}
     rows = figures.funnel(found["funnel"]["steps"], dataset.parts.known, dropping)
     about = "" if view.saved else "The rules in this link, which are not saved."
     if told.is_preview:

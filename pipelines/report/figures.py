@@ -18,10 +18,11 @@ from curation.fetch.member import file_name
 from curation.moved import former
 from curation.url_secrets import public
 from pipelines.catalog.words.display import has_thumbnail
-from pipelines.catalog.words.filters import COLORS, Filter
+from pipelines.catalog.words.filters import COLORS, Filter, idle_filters
 from pipelines.catalog.words.formatting import (
     clock,
     count,
+    counted,
     drop_words,
     percent,
     rule_words,
@@ -142,7 +143,7 @@ def histogram(
                     "width": max(100 * width / (high - low), _NARROWEST_BAR),
                     "all": max(100 * scale(whole) / top, 1.5),
                     "kept": max(100 * scale(stays) / top, 1.5) if stays else 0.0,
-                    "title": f"{value(edge)} to {value(edge + width)}: {count(whole)} clips, {count(stays)} kept",
+                    "title": f"{value(edge)} to {value(edge + width)}: {counted(whole, 'clip')}, {count(stays)} kept",
                 }
             )
     lines = []
@@ -227,5 +228,5 @@ def environment() -> jinja2.Environment:
     found.filters["shell"] = lambda word: shlex.quote(str(word))
     found.filters |= {"value": value, "score": score, "rule": rule_words, "drops": drop_words}
     found.filters |= {"reasons": reasons_words, "no_clip": no_clip_words, "has_thumbnail": has_thumbnail}
-    found.filters |= {"capitalized": _capitalized}
+    found.filters |= {"capitalized": _capitalized, "counted": counted, "idle": idle_filters}
     return found

@@ -120,6 +120,7 @@ def _attach_dashboard(app: FastAPI, jobs: Jobs, root_path: str) -> None:
         train_link=train_link,
         root_path=root_path,
         run_controls=partial(run_controls, jobs),
+        queue_scoring=jobs.score,
     )
 
 

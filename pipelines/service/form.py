@@ -13,7 +13,7 @@ from pipelines.spec import json_schema, parse_spec
 from pipelines.spec.spec_template import sentences
 
 Kind = Literal["text", "number", "switch", "choice", "lines", "data"]
-_LEFT_OUT = ("version", "input.retry_failed")  # a new job has nothing to retry
+_LEFT_OUT = ("version", "input.retry_failed", "resources.round")  # a new job has nothing to retry; round has no effect
 _FIRST = {
     "input.uris": "Videos",
     "output": "Name",
@@ -24,13 +24,71 @@ _FIRST = {
     "models.profile": "Captions and learned scores",
 }
 """The keys that matter to most jobs, with their labels."""
+_LABELS = {
+    "input.column": "List column with the videos",
+    "input.path": "Path, built from columns",
+    "input.span": "List column with time spans",
+    "input.caption": "List column with captions",
+    "input.columns": "Other columns to keep",
+    "input.sidecars": "Read captions beside the videos",
+    "input.fps": "Frame rate of image folders",
+    "input.encoding": "Text encoding",
+    "input.opt_out": "Videos that opt out of training",
+    "cuts.min_confidence": "Minimum confidence",
+    "scores.expensive": "Clips that get the expensive scores",
+    "scores.text.implementation": "OCR model",
+    "scores.text.batch": "Batch size",
+    "scores.versions.motion_coarse": "Motion",
+    "models.roles": "Model for each role",
+    "models.chat": "Caption server",
+    "models.captioner": "Settings of the local captioner",
+    "models.fields": "Labels from the captioner",
+    "models.read_once": "One request per clip",
+    "models.near_duplicates": "Find near-duplicates",
+    "scorers": "Your own scorers",
+    "on_error": "Clips that could not be scored",
+    "decision.name": "Name of the decision",
+    "decision.rules": "Your own filters",
+    "shards.write": "Write shards",
+    "shards.size": "Size of a shard",
+    "shards.clips": "Most clips in a shard",
+    "resources.cpus": "Most CPUs",
+    "resources.source_cpus": "CPUs for each video worker",
+    "resources.source_actors": "Video workers",
+    "resources.scorers": "Workers of your own scorers",
+    "resources.timeout": "Time limit for a video",
+    "resources.memory": "Memory for each worker",
+    "resources.attempts": "Attempts for a video",
+    "resources.failures_in_a_row": "Stop after failures in a row",
+    "resources.segment": "Clips stored together",
+}
+"""Of the other keys whose names are not plain words."""
+_OF_A_POOL = {"cpus": "CPUs for each worker", "gpus": "GPUs for each worker", "actors": "Workers"}
+SECTION_TITLES = {
+    "": "Job",
+    "input": "Reading lists and captions",
+    "cuts": "Shot detection",
+    "scores.text": "Text detection",
+    "scores.versions": "Versions of the scores",
+    "resources.flow": "Workers for optical flow",
+    "resources.captions": "Workers for captions",
+    "resources.images": "Workers for image models",
+    "resources.speech": "Workers for speech",
+}
 _PROPOSED = {"decision.preset": "clean"}
 _SET_BY_PRESET = ("decision.crop", "on_error")
 _HERE = {
-    "output": "of the job and its dataset folder: letters, digits, and - _ .",
+    "input.uris": "Files, folders or lists of videos, such as a CSV, by their paths or URLs.",
+    "output": "It names the job and its dataset. Use letters, digits, and - _ .",
+    "decision.preset": "clean crops bars and logos, and drops flawed clips and copies. You can change filters later.",
+    "clips.min": "Shorter shots give no clip.",
+    "clips.max": "Longer shots are split into several clips.",
+    "clips.mode": "smart encodes only a clip's ends. keyframe encodes nothing, but loses footage. exact encodes all.",
+    "models.profile": "small writes captions and scores on a CPU, and large on a GPU. offline only scores. "
+    "paper uses the models of Stable Video Diffusion.",
     "resources.cpus": "The most CPUs for this job; empty: its fair share of the cluster",
 }
-"""What a key means to the service, where that is not what it means on a command line."""
+"""What a key means to the service, where that is not what it means on a command line, or needs plainer words."""
 _FOLDERS = 500
 
 
@@ -64,7 +122,8 @@ class Field:
     @property
     def title(self) -> str:
         """Its label in plain words."""
-        return _FIRST.get(self.path) or self.label.replace("_", " ").capitalize()
+        own = _FIRST.get(self.path) or _LABELS.get(self.path) or _OF_A_POOL.get(self.label)
+        return own or self.label.replace("_", " ").capitalize()
 
     @property
     def proposed(self) -> str:

@@ -5,7 +5,7 @@ their token may do. The form is made from the JSON schema of the spec: a new key
 """
 
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 import yaml
 from fastapi import APIRouter, Request
@@ -14,7 +14,7 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from curation.url_secrets import public
 from pipelines.service._html import html_page, render
 from pipelines.service.auth import LOCAL, Failures, principal_of
-from pipelines.service.form import folders, sections
+from pipelines.service.form import SECTION_TITLES, folders, sections
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.login import login_routes
 from pipelines.service.ownership import check_may_change
@@ -37,7 +37,12 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
         who = principal_of(request)
         may_submit = who.may("submit")
         offered = folders(jobs.policy) if may_submit else []
-        form = {"sections": sections(), "folders": offered, "upload_limit": jobs.upload_limit}
+        form: dict[str, Any] = {
+            "sections": sections(),
+            "titles": SECTION_TITLES,
+            "folders": offered,
+            "upload_limit": jobs.upload_limit,
+        }
         return html_page(request, "jobs", who=who, may_submit=may_submit, login=who is not LOCAL, **form)
 
     @router.get("/train")

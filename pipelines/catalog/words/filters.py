@@ -4,12 +4,14 @@ The filter that drops the most clips comes first. `statistics/NAME.json` has the
 """
 
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 import numpy as np
 
 from curation.dataset.schema import BY_HAND, Score
+from curation.decisions.columns import WITHOUT_COLUMN
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import DROPPED_BY_HAND, Reason
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
@@ -112,6 +114,16 @@ def dropping_filters(outcome: Outcome, known: Sequence[Score] = ()) -> list[Filt
     return [each for each in filters_of(outcome, known) if each.alone.clips]
 
 
+def idle_filters(ruled: Iterable[str], filters: Sequence[Filter]) -> dict[str, str]:
+    """Return by score the names of the rules on scores that drop no clip. A rule on a label that no clip has is among
+    them, though it is none of `filters`."""
+    dropping = {each.score for each in filters if each.alone.clips}
+    names = {each.score: each.name for each in filters if not each.is_unscored}
+    idle = [score for score in ruled if score not in dropping and score not in WITHOUT_COLUMN]
+    found = {score: names.get(score) or filter_name([f"{score} label"]) for score in idle}
+    return dict(sorted(found.items(), key=itemgetter(1)))
+
+
 def drops(outcome: Outcome, known: Sequence[Score] = ()) -> list[Drop]:
     """Return `dropping_filters` in short, for a summary."""
     return [Drop(each.name, each.reasons, each.alone.clips) for each in dropping_filters(outcome, known)]
@@ -153,6 +165,14 @@ def _recorded_name(score: str, resolved: Mapping[str, Any], known: Sequence[Scor
 
 def _position(name: str, clips: int) -> tuple[int, str]:
     return -clips, name
+
+
+def reason_color(reason: str) -> str:
+    """Return the colour of the filter that has this stored reason."""
+    if reason == DROPPED_BY_HAND:
+        return filter_color(BY_HAND.name)
+    score, _, side = reason.rpartition(" ")
+    return filter_color(score or reason, side == "unscored")
 
 
 def filter_color(score: str, is_unscored: bool = False) -> str:

@@ -130,9 +130,14 @@ def rule_words(rule: dict[str, Any]) -> str:
     return (", ".join(parts) or "no bound") + where
 
 
+def counted(number: int, noun: str) -> str:
+    """'1 video', '2 videos'."""
+    return f"{count(number)} {noun}{'s' if number != 1 else ''}"
+
+
 def clip_count(number: int) -> str:
     """'1 clip', '2 clips'."""
-    return f"{count(number)} clip{'s' if number != 1 else ''}"
+    return counted(number, "clip")
 
 
 def by_hand_words(decision: dict[str, Any]) -> str:

@@ -87,7 +87,6 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         settings = {
             "link": f"{base}/d/{name}",
             "mayChange": request.scope.get("may_change", True),
-            "runsJobs": runs_jobs,
             "anyFolder": any_folder(request),
             "decisions": decisions,
             "trainers": _trainers(),

@@ -6,6 +6,7 @@ from curation.dataset.shard_listing import entries
 from curation.dataset.versions import Versions
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.words.formatting import clip_count
+from pipelines.dashboard._scoring import without_advice
 from pipelines.dashboard._task import Task
 from pipelines.dashboard.export_dialog import Export, exported_words
 from pipelines.export.shards.named_versions import keep_version
@@ -21,7 +22,13 @@ class WritingShards(Task):
     def _work(self) -> dict[str, Any]:
         made = self._export.write()
         message = exported_words(self._export.dataset, self._export.name, made)
-        return {"message": message, "failed": bool(made["errors"]) or not made["clips"], "notes": made.get("warnings")}
+        notes = [without_advice(warning) for warning in made.get("warnings", ())]
+        return {
+            "message": message,
+            "failed": bool(made["errors"]) or not made["clips"],
+            "notes": [note for note, _ in notes],
+            "stale": self._export.name if any(action for _, action in notes) else None,
+        }
 
 
 class Keeping(Task):

@@ -263,7 +263,7 @@ function draw(job, progress) {
   else if (progress) {
     const videos = progress.sources ? `${count(progress.sources_done)} of ${counted(progress.sources, "video")}` : counted(progress.sources_done, "video");
     parts.result.textContent = resultWords(progress);
-    parts.counts.textContent = progress.sources || progress.sources_done ? `${videos} read${progress.video_s ? `, ${clock(progress.video_s)} long` : ""}` : "";
+    parts.counts.textContent = progress.sources || progress.sources_done ? `${videos} done${progress.video_s ? `, ${clock(progress.video_s)} long` : ""}` : "";
     parts.errors.textContent = errorWords(progress);
     parts.bar.max = progress.sources || 1;
     parts.bar.value = progress.sources ? progress.sources_done : 0;

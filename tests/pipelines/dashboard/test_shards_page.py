@@ -15,6 +15,7 @@ from playwright.sync_api import expect
 
 import clipmill
 from curation.dataset.versions import Hold, Versions
+from curation.decisions.stale import stale_words
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decide
 from pipelines.catalog.rows.journal import Edits
@@ -96,6 +97,20 @@ def test_shards_are_written_kept_and_released(laptop, address, out, run):
     expect(laptop.locator("#outcome")).to_have_text("Released march.")
     assert "The training run first holds this version" in asked[0]
     assert versions.hold_names() == ["run-1"]
+
+
+def test_the_validation_split_is_shown_and_stale_scores_get_a_button(laptop, address, out, monkeypatch):
+    monkeypatch.setattr("pipelines.export.shards._plans.stale_words", lambda _, *rest: stale_words(1, *rest))
+    held_out = decide(str(out), ALL | {"validation_split": {"fraction": "50%"}}, "split")
+    clips = held_out["rules"]["validation_split"]["splits"]["validation"]["clips"]
+    laptop.goto(f"{address}/d/{out.name}/shards")
+    expect(laptop.locator("[data-export='split']")).to_contain_text(f"{clips} clips of")
+    whole = laptop.locator("[data-export='default']")
+    expect(whole).to_contain_text("No clip is held out for validation.")
+    whole.get_by_role("button", name="Write shards").click()
+    offer = laptop.get_by_role("link", name="Update the scores")
+    expect(offer).to_have_attribute("href", f"/d/{out.name}/browse?decision=default&offer=rescore")
+    expect(laptop.locator("#outcome")).not_to_contain_text("clipmill score")
 
 
 def test_shards_are_not_written_beside_the_datasets_job(out, monkeypatch):

@@ -11,6 +11,7 @@ from playwright.sync_api import Browser, Page, expect
 from starlette.testclient import TestClient
 
 import clipmill
+from curation.dataset.storage import Storage
 from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard.page import PAGES
 from pipelines.dashboard.proxy import PublicUrl
@@ -119,6 +120,22 @@ def test_the_owner_stops_and_resumes_a_run_on_its_page(served: Proxied, browser:
         page.get_by_text("Log", exact=True).click()
         expect(page.locator("#run-log")).to_contain_text("log of")
         expect(page.locator("#controls").get_by_role("button")).to_have_count(0)
+
+
+def test_balance_has_the_service_compute_the_embeddings_that_it_lacks(
+    served: Proxied, browser: Browser, folder: Path
+) -> None:
+    with served.logged_in(browser, "/d/corpus/balance") as page:
+        offer = page.get_by_role("link", name="Compute embeddings")
+        offer.wait_for()
+        assert "clipmill score" not in page.inner_text("body")
+        offer.click()
+        page.get_by_role("button", name="Start").click()
+        page.wait_for_url(f"{served.url}/jobs")
+        page.locator("[data-job='corpus']").get_by_role("button", name="Cancel").click()
+        expect(page.locator("[data-job='corpus'] .state")).to_have_text("cancelled")
+    record = read_record(Storage(folder / "data/corpus"), "corpus")
+    assert (record.action, record.changes) == ("score", ["models.profile=offline"])
 
 
 def test_the_command_line_works_through_the_proxy(served: Proxied, folder: Path) -> None:

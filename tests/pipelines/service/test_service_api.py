@@ -181,7 +181,10 @@ def test_no_route_reads_a_body_beyond_its_limit(service: Service) -> None:
                 yield bytes(1 << 20)
 
         async with httpx.AsyncClient(transport=httpx.ASGITransport(service.http.app), base_url=LOCAL) as client:
-            refused(await client.request(method, path, content=body()), 413, "larger than")
+            if method == "PUT":  # an upload is read only once its length is known to fit
+                refused(await client.put("/api/jobs/a/uploads?name=a.mp4", content=body()), 411, "Content-Length")
+            else:
+                refused(await client.request(method, path, content=body()), 413, "larger than")
         return len(sent)
 
     with ThreadPoolExecutor(1) as thread:  # after a browser's test, this thread has an event loop already

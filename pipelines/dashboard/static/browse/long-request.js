@@ -28,6 +28,6 @@ export async function longRequest(path) {
 function showProgress({ step, done, parts }) {
   $("working").hidden = !step;
   if (!step) return;
-  $("working").firstChild.textContent = `${capitalized(step)}: ${count(done)} of ${count(parts)} files`;
+  $("working").firstChild.textContent = `${capitalized(step)}: ${count(done)} of ${count(parts)} file${parts === 1 ? "" : "s"}`;
   $("working").lastChild.value = done / parts;
 }

@@ -1,13 +1,12 @@
 // The Browse page's offers to caption the kept clips that have no caption, to score corrected clips again, and to add short shots.
 import { $ } from "../dom.js";
-import { SETTINGS } from "../settings.js";
-import { request, setParams } from "./links.js";
+import { params, request, setParams } from "./links.js";
 import { allowed, settled } from "./saving.js";
 import { toast } from "./toast.js";
 import { reload } from "./view.js";
 import { count } from "./words.js";
 
-const OFFERS = { caption: "Caption the kept clips", score: "Score the corrected clips", short: "Add the short shots" };
+const OFFERS = { caption: "Caption the kept clips", score: "Score the corrected clips", short: "Add the short shots", embed: "Compute embeddings", rescore: "Update the scores" };
 const SCORING_POLL_MS = 1500;
 let scoring = null, scoringTimer;
 let nextView = null; // the parameters of the view that waits for the running job
@@ -23,6 +22,7 @@ export async function lookAtScoring(asked = request("scoring")) {
   const known = now ?? scoring;
   if (known?.job || known?.unfinished?.running) scoringTimer = setTimeout(lookAtScoring, SCORING_POLL_MS);
   if (!now) return;
+  if (now.queuedAt) return location.assign(now.queuedAt);
   scoring = now;
   $("outdated").innerHTML = now.outdated ?? "";
   if (now.unfinished || wasUnfinished) {
@@ -56,16 +56,16 @@ function runScoring(action) {
 }
 
 // Asks first where a model must be added, or where the page cannot run the command.
-export async function offerScoring(action) {
+export async function offerScoring(action, { alwaysAsks = false } = {}) {
   if (!allowed()) return;
   await settled();
-  const { command, note } = await request("scoring/command", { action }).catch((error) => ({ note: error.message }));
-  if (!note) return runScoring(action);
+  const { command, note, canStart } = await request("scoring/command", { action }).catch((error) => ({ note: error.message }));
+  if (!note && !alwaysAsks) return runScoring(action);
   const form = $("scoring-dialog").firstElementChild;
   form.querySelector("h2").textContent = OFFERS[action];
   form.querySelector("p").textContent = note;
-  form.querySelector("code").textContent = command ?? "";
-  form.querySelector(".primary").hidden = !command || !SETTINGS.runsJobs;
+  form.querySelector("code").textContent = canStart ? "" : command ?? "";
+  form.querySelector(".primary").hidden = !canStart;
   form.onsubmit = () => runScoring(action);
   $("scoring-dialog").showModal();
 }
@@ -75,4 +75,8 @@ export function startScoring() {
   $("uncaptioned").lastElementChild.onclick = () => offerScoring("caption");
   $("stale").lastElementChild.onclick = () => offerScoring("score");
   $("scoring").lastElementChild.onclick = () => runScoring("stop");
+  const offer = params().get("offer"); // of another page's link
+  if (!Object.hasOwn(OFFERS, offer)) return;
+  setParams({ offer: null });
+  offerScoring(offer, { alwaysAsks: true });
 }

@@ -195,9 +195,12 @@ async function followJob(status) {
 
 async function caption() {
   if (!$("captioning").hidden) return;
-  const { command, note } = await request("browse/scoring/command", { decision: fields.decision.value, action: "caption" });
-  if (!SETTINGS.runsJobs) prompt(note, command);
-  else if (!note || confirm(note)) await followJob(await scoring({ action: "caption" }));
+  const { command, note, canStart } = await request("browse/scoring/command", { decision: fields.decision.value, action: "caption" });
+  if (!canStart) return prompt(note, command);
+  if (note && !confirm(note)) return;
+  const status = await scoring({ action: "caption" });
+  if (status.queuedAt) location.assign(status.queuedAt);
+  else await followJob(status);
 }
 
 async function download(piece) {

@@ -16,8 +16,13 @@ async function request(path, body) {
   throw new Error(typeof data.detail === "string" ? data.detail : `The request failed (${answer.status}).`);
 }
 
-function say({ message, failed, notes }) {
-  $("outcome").replaceChildren(element("b", {}, message ?? ""), ...(notes ?? []).map((note) => element("p", {}, note)));
+const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
+
+// `stale` names a decision whose scores Browse can update.
+function say({ message, failed, notes, stale }) {
+  $("outcome").replaceChildren(element("b", {}, message ?? ""), ...(notes ?? []).map((note) => element("p", {}, ...withCode(note))));
+  const query = new URLSearchParams({ decision: stale, offer: "rescore" });
+  if (stale) $("outcome").append(element("a", { className: "button changes", href: `${SETTINGS.link}/browse?${query}` }, "Update the scores"));
   $("outcome").classList.toggle("bad", Boolean(failed));
   $("outcome").hidden = !message;
   if (message) $("outcome").scrollIntoView({ block: "nearest" });
