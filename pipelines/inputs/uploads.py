@@ -26,7 +26,7 @@ def upload_name(storage: Storage, uri: str) -> str | None:
         folders = spellings(f"{storage.url(FOLDER)}/")
     elif (path := local_path(uri)) is not None:
         # A link in place of the folder leads to files that are not the dataset's, so that one is not followed.
-        uri, folders = os.path.realpath(path), [f"{os.path.realpath(storage.path())}/{FOLDER}/"]
+        uri, folders = os.path.realpath(path), {f"{os.path.realpath(storage.path())}/{FOLDER}/"}
     else:
         return None
     return next((uri.removeprefix(folder) for folder in folders if uri.startswith(folder)), None)
