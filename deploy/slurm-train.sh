@@ -5,7 +5,7 @@
 #
 # Slurm sends the tasks SIGUSR1 ten minutes before the limit, and SIGTERM on pre-emption. They save a checkpoint and exit
 # with 143, and the job is queued again. Pre-emption leaves them the partition's GraceTime: it must cover one checkpoint.
-# After a passing failure, the tasks start again in the same allocation. Slurm itself requeues a job that loses a node.
+# After a transient failure, the tasks start again in the same allocation. Slurm itself requeues a job that loses a node.
 # There is no torchrun, which would kill them sooner. `clipmill` must be on the PATH, and `output` shared by all nodes.
 # --mem=0 asks for all of a node's memory, since every rank builds the whole network there before it is sharded.
 #SBATCH --job-name=clipmill-train
@@ -48,7 +48,7 @@ while [ "$quick_failures" -lt 10 ]; do
     [ -z "$terminated" ] || break
     case "$status" in
         143 | 138) scontrol requeue "$SLURM_JOB_ID"; break ;;  # 138: SIGUSR1 came before the trainer could handle it
-        75 | 129 | 1[3-9]?) ;;  # a passing failure, or a signal
+        75 | 129 | 1[3-9]?) ;;  # a transient failure, or a signal
         *) break ;;
     esac
     # The warning of the time limit comes only once, so new tasks would not get it.

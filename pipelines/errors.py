@@ -8,4 +8,4 @@ class Refused(PublicError):
 
 
 class JobFailed(PublicError):
-    """The job cannot go on, though it can be continued later. One line for a person."""
+    """The job has stopped, and can be resumed later. One line for a person."""

@@ -133,7 +133,7 @@ def _delete(storage: Storage, folder: str) -> None:
                     raise
             if not (storage.is_local and storage.exists(folder)):
                 return
-    raise OSError(f"{storage.url(folder)} cannot be deleted, because a worker goes on writing there; stop it")
+    raise OSError(f"{storage.url(folder)} cannot be deleted, because a worker keeps writing there; stop it")
 
 
 def begin(attempt: Attempt) -> None:

@@ -97,9 +97,10 @@ class ClipInput:
         times: (N,) seconds from the clip's start.
         data: the stored clip as an MP4 file, with its audio.
         row: the clip's columns so far, by their names in Parquet. A missing value is None or absent.
-        luma: for a scorer with `needs_luma`.
+        luma: for a scorer with `needs_luma`, uncropped grey frames: `luma.frames` at 2 fps with about 512x288 pixels,
+            and the consecutive `luma.run` at a quarter of that size.
         source: what the decode of the whole source video has shown: its `layout` of bars and logos, and the clip's
-            `continuity`. Later stages and stored clips lack these, so a scorer must also work without them.
+            `continuity`. Custom scorers run later and get none of it. Others must also work without it.
         crop: the part of the stored frame that `frames` show, as (left, top, width, height); None for all of it.
         audio: (channels, samples) from the clip's start, with full scale at 1; empty if the scorer asks for none.
         sample_rate: of `audio`, in Hz.
@@ -166,8 +167,11 @@ class Scorer:
     """Measures clips. A subclass sets `columns`, overrides the other attributes as needed and implements `score`."""
 
     columns: Sequence[Column] = ()
+    """With several, each result of `score` is a dict by column name."""
     frames: Frames | None = None
+    """What `ClipInput.frames` holds. The clips of a batch can differ in size."""
     audio: Audio | None = None
+    """What `ClipInput.audio` holds."""
     needs_luma: bool = False
     """It reads `ClipInput.luma`. After the source stage, that costs a decode."""
     needs: Sequence[str] = ()
@@ -177,6 +181,7 @@ class Scorer:
     weights: Sequence[str | Path] = ()
     """Files or folders. They are checked before work starts, and their hash is part of the version."""
     cpus: float = 1.0
+    """CPUs for each worker."""
     gpu_memory_gb: float = 0.0
     """Above 0, it runs on a GPU where there is one. The weights of a `Column.role` are counted on top."""
     batch: int = 8

@@ -80,7 +80,7 @@ def train() -> None:
     type=click.IntRange(min=0),
     default=3,
     show_default=True,
-    help="How often a launcher may restart the run from its last checkpoint without getting further.",
+    help="How often a launcher may restart the run from its last checkpoint without making progress.",
 )
 @click.option("--quiet", is_flag=True, help="Warnings only.")
 def run_command(

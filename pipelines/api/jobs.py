@@ -53,7 +53,7 @@ def curate(
         progress: show it on standard error.
         add: add the videos to the existing dataset `output`, with the settings that it has. With no videos and a
             lower minimum, as in `curate([], output, add=True, clips={"min": "1 s"})`, it gains its short shots.
-        retry_failed: try every video that has failed again, not only those whose failure may pass.
+        retry_failed: try every video that has failed again, not only those whose failure is transient.
         partition: such as `"3/100"`: curate only this fraction of the videos. `merge` joins the partitions.
         spec: other keys of a job spec, e.g. `models={"profile": "small"}` or `gates={"black": {"max": 0.5}}`.
 
@@ -120,7 +120,7 @@ def merge(
         parts: folders, URLs or globs.
         copy: copy the clips too, so that `output` no longer needs its parts.
         shards: write the shards of the job's decision.
-        partial: go on without the partitions that are missing or unfinished.
+        partial: continue without the partitions that are missing or unfinished.
         mixed_models: accept a column whose scores are from different models.
     """
     names = [os.fspath(each) for each in ([parts] if isinstance(parts, str | os.PathLike) else parts)]

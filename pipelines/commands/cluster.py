@@ -25,7 +25,7 @@ _LOGS = "Ray's logs are in /tmp/ray/session_latest/logs, or below the head's TMP
 @click.option("--cpus", type=click.IntRange(1), help="CPUs to give it (default: all of this machine's).")
 @click.option("--gpus", type=click.IntRange(0), help="GPUs to give it (default: all of this machine's).")
 @click.option("--port", type=click.IntRange(1, 65535), default=6379, show_default=True, help="Port that nodes join.")
-@click.option("--dashboard-port", type=click.IntRange(1, 65535), default=8265, show_default=True)
+@click.option("--dashboard-port", type=click.IntRange(1, 65535), default=8265, show_default=True, help="Of Ray Jobs.")
 @click.option("--join", metavar="HOST:PORT", help="Add this machine to the cluster of that head instead.")
 def cluster_command(cpus: int | None, gpus: int | None, port: int, dashboard_port: int, join: str | None) -> None:
     """Run Ray on this machine until interrupted, for `clipmill serve` and `clipmill submit`.

@@ -45,7 +45,7 @@ profile_option = click.option(
 retry_option = click.option(
     "--retry-failed",
     is_flag=True,
-    help="Retry all failed videos. By default, only temporary failures such as downloads are retried.",
+    help="Retry all failed videos. By default, only transient failures such as downloads are retried.",
 )
 partition_option = click.option(
     "--partition",

@@ -340,7 +340,7 @@ def export_command(
 
 @click.command("report")
 @click.argument("dataset")
-@click.option("--decision", "name", default="default", show_default=True)
+@click.option("--decision", "name", default="default", show_default=True, help="The decision to report on.")
 @on_address
 @plainly
 def report_command(dataset: str, name: str, address: str | None = None) -> None:

@@ -97,7 +97,8 @@ def token_command() -> None:
 
 @token_command.command()
 @click.argument("name")
-@click.option("--role", type=click.Choice(["read", "submit", "admin"]), default="submit", show_default=True)
+@click.option("--role", type=click.Choice(["read", "submit", "admin"]), default="submit", show_default=True,
+              help="read: see everything. submit: also manage own jobs. admin: manage all jobs.")  # fmt: skip
 @click.option(
     "--days", type=click.FloatRange(min=0, min_open=True, max=36500), help="Days until it expires (default: never)."
 )

@@ -32,7 +32,7 @@ SHORT_MIN_S = 1.0
 """The `clips.min` that Browse offers. Wan's shortest useful piece, 17 frames at 16 fps, takes a little more."""
 _NEW_CAPTIONER = (
     "This dataset has no captioner. SmolVLM2 (2 GB, downloaded once) will write one sentence for each kept clip "
-    "that has no caption, which is slow without a GPU. You can go on editing meanwhile."
+    "that has no caption, which is slow without a GPU. You can keep editing meanwhile."
 )
 _SHORT_SHOTS = (
     f"Shots of at least {SHORT_MIN_S:g} s become clips, in all videos of this dataset. The videos that have short "

@@ -55,7 +55,10 @@ class Clip(Mapping[str, Any]):
 
     @property
     def delivery(self) -> Delivery:
-        """What becomes of the stored clip in an export: its rectangle, frames, size, rate and `mask`."""
+        """What becomes of the stored clip in an export: its `box`, `size`, `frames`, `rate_fps` and `mask`.
+
+        It `is_stored` if it is copied.
+        """
         return plan_delivery(self._row, self._crop_limit, masks=self._masks)
 
     def read_bytes(self, *, stored: bool = False) -> bytes:

@@ -215,7 +215,7 @@ class Checkpointer:
                 self._readers.clear()
         if damage and len(damage) == len(candidates):
             raise DamagedCheckpoint(
-                f"{'; '.join(damage.values())}. No sound checkpoint is left: restore one, or remove {self.folder} to "
+                f"{'; '.join(damage.values())}. No intact checkpoint is left: restore one, or remove {self.folder} to "
                 "train the stage from its beginning"
             )
         for damaged, reason in damage.items():

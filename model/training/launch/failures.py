@@ -1,4 +1,4 @@
-"""The ways in which an attempt ends early, and which of them a restart can mend."""
+"""The ways in which an attempt ends early, and which of them a restart can fix."""
 
 import torch
 import torch.distributed as dist
@@ -34,7 +34,7 @@ class Interrupted(Exception):
 
 
 class KeepsFailing(Exception):
-    """The run has used up its restarts without getting further."""
+    """The run has used up its restarts without making progress."""
 
 
 class RankLost(Exception):
@@ -64,7 +64,7 @@ OWN_ERRORS = (
 
 
 def is_permanent(error: BaseException) -> bool:
-    """Return whether every restart would meet this error again. One of an unknown kind, such as CUDA's, may pass.
+    """Return whether every restart would meet this error again. One of an unknown kind, such as CUDA's, is transient.
 
     Ask in the process that raised it: pickling drops the cause.
     """

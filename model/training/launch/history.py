@@ -146,11 +146,11 @@ class History:
         """Log why the run starts again, and return how many seconds to pause before that.
 
         Raises:
-            KeepsFailing: it has failed more than `retries` times without getting further.
+            KeepsFailing: it has failed more than `retries` times without making progress.
         """
         failures = self.failures_without_progress(failed.launch)
         if failures > retries:
-            times = f"{failures} times without getting further, the last time " if failures > 1 else ""
+            times = f"{failures} times without making progress, the last time " if failures > 1 else ""
             raise KeepsFailing(
                 f"the run failed {times}{failed.reached}: {failed.cause}. The same command resumes it; "
                 f"{self._storage.url(ATTEMPTS)} lists every attempt"

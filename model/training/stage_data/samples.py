@@ -179,8 +179,8 @@ def stage_data(
     warnings = _crop_warning(clips, stage) + _latents_warning(clips) + _motion_warning(clips, wanted)
     if (keep_overlap or keep_validation_side) and _summary(_chosen(shards.sets, wanted, choices)) != _summary(clips):
         warnings.append(
-            "its checkpoint is of a release that trained on held-out videos or on second copies of clips, so it goes "
-            "on doing that, and its held-out loss may be too low. A new `output` leaves them out"
+            "its checkpoint is of a release that trained on held-out videos or on second copies of clips, so it keeps "
+            "doing that, and its held-out loss may be too low. A new `output` leaves them out"
         )
     return StageData(
         dataset=dataset,

@@ -111,6 +111,6 @@ def while_scores_succeed(events: Iterable[Event], resources: Resources) -> Itera
         in_a_row = in_a_row + 1 if cause else 0
         if in_a_row >= resources.failures_in_a_row > 0:
             raise JobFailed(
-                f"{in_a_row} segments in a row got no scores ({without_secrets(cause)}). Repair that, and resume; "
-                "`clipmill score` then adds the missing scores. To go on regardless, set resources.failures_in_a_row=0"
+                f"{in_a_row} segments in a row got no scores ({without_secrets(cause)}). Fix that, and resume; "
+                "`clipmill score` then adds the missing scores. To continue anyway, set resources.failures_in_a_row=0"
             )

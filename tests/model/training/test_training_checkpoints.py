@@ -137,7 +137,7 @@ def test_no_changed_byte_of_an_archive_gives_another_tensor():
 def test_if_all_checkpoints_are_damaged_none_is_touched(folder):
     for path in folder.glob("*/*.distcp"):
         flip_a_bit(path)
-    with pytest.raises(CheckpointProblem, match=r"step-00000002.*step-00000001.*No sound checkpoint is left"):
+    with pytest.raises(CheckpointProblem, match=r"step-00000002.*step-00000001.*No intact checkpoint is left"):
         resumed(opened(folder))
     assert steps_in(folder) == [1, 2]
 

@@ -40,7 +40,7 @@ def test_retries_renew_with_every_new_step_or_checkpoint(tmp_path):
 def test_a_run_that_keeps_failing_at_one_step_stops_until_a_person_starts_it(tmp_path):
     fail(tmp_path, 10)
     fail(tmp_path, 10)
-    with pytest.raises(KeepsFailing, match="3 times without getting further, the last time after step 10 of a: CUDA"):
+    with pytest.raises(KeepsFailing, match="3 times without making progress, the last time after step 10 of a: CUDA"):
         fail(tmp_path, 10)
     assert fail(tmp_path, 10, launch="another job") == 0
 
