@@ -11,6 +11,7 @@
 #                      trainers, and large models from the Hugging Face hub; each of LONG_GROUPS is a target too
 #   make test-gpu      models, a job and training on this machine's GPUs, with a report (test-results/gpu.txt)
 #   make coverage      the lines and branches that no test of CI reaches (test-results/coverage/)
+#   make docs          the manual as a site with search (build/site/); fails on a broken link
 #   make format        apply the code style
 #   TORCH=cuda make …  set up with the CUDA build of torch instead of the CPU build
 
@@ -55,7 +56,7 @@ AZURITE_VERSION := 3.35.0
 AZURITE := .venv/azurite-$(AZURITE_VERSION)/node_modules/.bin/azurite-blob
 ACTIONLINT := .venv/actionlint/bin/actionlint
 
-.PHONY: demo test test-groups test-install test-gpu test-long $(LONG_GROUPS) properties sequences coverage system models lint lint-workflow types tests fast format setup clean
+.PHONY: demo test test-groups test-install test-gpu test-long $(LONG_GROUPS) properties sequences coverage docs system models lint lint-workflow types tests fast format setup clean
 
 setup: $(READY) ; @:
 
@@ -153,6 +154,9 @@ coverage: setup system models
 	@$(TESTING) $(BIN)/coverage run -m pytest -n 2 --dist loadgroup --max-worker-restart 0 --timeout 1200 --group $(COVERED); \
 	failed=$$?; $(BIN)/coverage combine -q && $(BIN)/coverage html -q -d test-results/coverage/html && \
 	$(BIN)/coverage report && exit $$failed
+
+docs: setup
+	@$(BIN)/python -m tests.manual_site
 
 format: setup
 	@$(BIN)/ruff check --fix .

@@ -1,4 +1,4 @@
-"""Clipmill from Python: curate videos, add scorers of your own, filter and export clips. See docs/reference/python.md.
+"""Clipmill from Python: curate videos, add scorers of your own, filter and export clips. See docs/reference/api.md.
 
     clips = clipmill.curate("videos/", "out")
     clips.filter({"height": {"min": 720}}).to_pandas()

@@ -1,4 +1,4 @@
-"""The tables in docs/ that are generated from the code.
+"""The tables and pages in docs/ that are generated from the code.
 
     python -m tests.references
 
@@ -10,12 +10,11 @@ import ast
 import functools
 import inspect
 import itertools
-import json
 import re
-import types
+import tomllib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Annotated, Any, Literal, Union, get_args, get_origin
+from typing import Any, get_args, get_origin
 
 import pyarrow as pa
 from pydantic import BaseModel
@@ -25,14 +24,17 @@ from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
 from curation.scoring.dependencies import columns_of
 from curation.scoring.scorer import SOURCE
+from curation.weights.implementations import IMPLEMENTATIONS, PROFILES
 from pipelines.spec import Spec
 from pipelines.spec.spec_template import sentences
 from tests import results_plot
+from tests.manual_site import SETTINGS
+from tests.reference_pages import commands, environment, python_api, run_file
+from tests.reference_pages.cells import as_yaml, attribute_docs, choices_of, sentence, table
 
 ROOT = Path(__file__).parents[1]
 BLOCK = re.compile(r"(<!-- generated: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.S)
 FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.S | re.M)
-Rows = Iterable[Iterable[str]]
 ALIKE = {
     # columns that share a row: its unit and meaning
     r"crop_(left|top|right|bottom)": ("fraction of the width or height", "edges of the image inside its bars"),
@@ -45,12 +47,6 @@ ALIKE = {
     r"cuts_\dfps": ("", "found by the pass at that rate; null unless the detector is paper"),
     r"(flow|images|captions|text|speech)_s": ("s", "CPU time of that stage of models; null where it was off"),
 }
-
-
-def table(header: str, rows: Rows) -> str:
-    names = header.split(", ")
-    lines = [names, ["---"] * len(names), *rows]
-    return "".join(f"| {' | '.join(cell.replace('|', '&#124;') for cell in line)} |\n" for line in lines)
 
 
 def scores(default: bool) -> str:
@@ -94,28 +90,52 @@ def clip_columns() -> str:
     return fields(field for field in CLIPS if field.name not in scored)
 
 
+def profiles() -> str:
+    rows = []
+    for role in IMPLEMENTATIONS:
+        chosen = [f"`{models[role]}`" if role in models else "" for models in PROFILES.values()]
+        rows.append([f"`{role}`", *chosen])
+    return table(f"Role, {_names(PROFILES)}", rows)
+
+
+def reference_index() -> str:
+    """The site's navigation, for readers of the repository."""
+    tabs = tomllib.loads(SETTINGS.read_text())["project"]["nav"]
+    _index, *topics = next(tab["Reference"] for tab in tabs if "Reference" in tab)
+    rows = []
+    for topic in topics:
+        ((name, pages),) = topic.items()
+        rows.append([name, " · ".join(_link(ROOT / page) for page in pages)])
+    return table("Topic, Pages", rows)
+
+
+def _link(page: Path) -> str:
+    title = page.read_text().partition("\n")[0].removeprefix("# ")
+    return f"[{title}]({page.name})"
+
+
 def spec_keys() -> str:
     """A table for each section. A model that several keys use is written out for the first."""
     seen: dict[type, str] = {}
 
     def rows(model: type[BaseModel], above: str) -> Iterator[list[str]]:
-        docs, defaults = _attribute_docs(model), model.model_construct().model_dump(mode="json", warnings=False)
+        docs, defaults = attribute_docs(model), model.model_construct().model_dump(mode="json", warnings=False)
         for name, field in model.model_fields.items():
             key, inner = above + name, next(_models(field.annotation), None)
             doc = docs.get(name) or sentences().get(key, "")
             if inner is None:
-                default = "required" if field.is_required() else f"`{_as_yaml(defaults[name])}`"
+                default = "required" if field.is_required() else f"`{as_yaml(defaults[name])}`"
                 if field.is_required() and "By default" in doc:  # a validator of its section fills it in
                     default = ""
-                choices = [each for each in _choices(field.annotation) if f"{each}" not in doc]
-                listed = ", ".join(f"`{each}`" for each in _choices(field.annotation))
-                yield [f"`{key}`", default, _sentence(doc) + (f" One of {listed}." if choices and doc else "")]
+                choices = [each for each in choices_of(field.annotation) if f"{each}" not in doc]
+                listed = ", ".join(f"`{each}`" for each in choices_of(field.annotation))
+                yield [f"`{key}`", default, sentence(doc) + (f" One of {listed}." if choices and doc else "")]
                 continue
             key += ".NAME" * (get_origin(field.annotation) is dict)
             if inner in seen:
-                doc = f"{_sentence(doc)} Keys as in `{seen[inner]}`."
+                doc = f"{sentence(doc)} Keys as in `{seen[inner]}`."
             if above or inner in seen:
-                yield [f"`{key}`", "`null`" * (field.default is None), _sentence(doc or inner.__doc__ or "")]
+                yield [f"`{key}`", "`null`" * (field.default is None), sentence(doc or inner.__doc__ or "")]
             if inner not in seen:
                 seen[inner] = key
                 yield from rows(inner, f"{key}.")
@@ -128,40 +148,11 @@ def spec_keys() -> str:
     return "".join(f"\n## {name or 'Top level'}\n\n{table('Key, Default, Meaning', part)}" for name, part in parts)
 
 
-def _attribute_docs(model: type) -> dict[str, str]:
-    body = ast.parse(inspect.getsource(model)).body[0].body
-    return {
-        ast.unparse(field.target): after.value.value
-        for field, after in itertools.pairwise(body)
-        if isinstance(field, ast.AnnAssign) and isinstance(after, ast.Expr) and isinstance(after.value, ast.Constant)
-    }
-
-
 def _models(annotation: Any) -> Iterator[type[BaseModel]]:
     if inspect.isclass(annotation) and issubclass(annotation, BaseModel):
         yield annotation
     for each in get_args(annotation):
         yield from _models(each)
-
-
-def _choices(annotation: Any) -> list[Any]:
-    """All that a key can be; empty where that is open."""
-    origin, parts = get_origin(annotation), get_args(annotation)
-    if origin is Annotated:
-        return _choices(parts[0])
-    if origin in (Union, types.UnionType):
-        found = [_choices(each) for each in parts if each is not type(None)]
-        return [choice for each in found for choice in each] if all(found) else []
-    return list(parts) if origin is Literal else []
-
-
-def _as_yaml(value: Any) -> str:
-    return value if isinstance(value, str) and value else re.sub(r"\.0\b", "", json.dumps(value))
-
-
-def _sentence(text: str) -> str:
-    text = " ".join(text.split())
-    return text + "." * (bool(text) and not text.endswith("."))
 
 
 @functools.cache
@@ -210,6 +201,13 @@ GENERATORS: dict[str, Callable[[str, str], str]] = {
     "clip-failures": functools.partial(reasons, ClipError=0, ClipFailure=1),
     "score-failures": functools.partial(reasons, CannotScore=0, failure=0),
     "other-reasons": reasons,
+    "reference-index": lambda *_: reference_index(),
+    "profiles": lambda *_: profiles(),
+    "commands": lambda *_: commands.all_commands(),
+    "run-keys": lambda *_: run_file.keys(),
+    "stage-presets": lambda *_: run_file.presets(),
+    "python-api": lambda *_: python_api.all_names(),
+    "variables": environment.variables,
 }
 
 

@@ -13,9 +13,9 @@ import clipmill
 from pipelines.commands.main import COMMANDS, main
 from tests import results_plot
 from tests.groups import LONG_GROUPS
+from tests.manual_site import PAGES
 from tests.references import FENCED, ROOT, regenerated
 
-PAGES = [*sorted(ROOT.glob("*.md")), *sorted(ROOT.glob("docs/**/*.md"))]
 each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 

@@ -13,6 +13,7 @@ from tests.media import Shot, make_film
 from tests.test_imports import modules
 
 PAGE = (Path(__file__).parents[1] / "docs/reference/python.md").read_text()
+API = (Path(__file__).parents[1] / "docs/reference/api.md").read_text()
 
 
 def python(folder, *arguments):
@@ -24,7 +25,7 @@ def test_the_import_loads_no_library_and_every_name_is_documented(tmp_path):
     assert (done.stdout, done.stderr) == ("set()\n", "")
     for name in clipmill.__all__:
         assert getattr(clipmill, name).__doc__
-        assert re.search(rf"`{name}[`(]", PAGE)
+        assert re.search(rf"^(## (clipmill\.)?{name}$|\| `{name}` )", API, re.M)
     assert not hasattr(clipmill, "curated")
 
 

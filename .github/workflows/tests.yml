@@ -44,6 +44,7 @@ jobs:
           - test-groups GROUP=datasets
           - test-groups GROUP=extended
           - test-install VERSIONS=short
+          - docs
           - lint-workflow
     steps: &steps
       - uses: actions/checkout@v5
