@@ -14,7 +14,7 @@ _SECTION = re.compile(r"^(Args|Attributes|Returns|Yields|Raises):\n((?:    .*\n?
 _ENTRY = re.compile(r"^    (\S[^:\n]*): (.*(?:\n {8}.*)*)", re.M)
 _FIRST_COLUMN = {"Args": "Argument", "Attributes": "Attribute", "Raises": "Raises"}
 _LONGEST_LINE = 84
-_PACKAGES = ("curation.", "pipelines.")
+_PACKAGES = ("curation.", "pipelines.", "model.")
 _FIRST = ("curate", "open", "score", "merge", "remove", "prune", "Clips", "Clip", "Scorer")
 _INTERNAL = re.compile(r"\w+\._.*|Column\..*|Clips\.(current|dataset)")
 """Members that only Clipmill's own packages use. What the manual names is a promise."""
@@ -54,7 +54,8 @@ def _class_attributes(offered: type) -> list[list[str]]:
         return []
     rows = []
     for name, doc in attribute_docs(offered).items():
-        rows.append([f"`{name}`", f"`{getattr(offered, name)!r}`", sentence(doc)])
+        default = f"`{getattr(offered, name)!r}`" if hasattr(offered, name) else "required"
+        rows.append([f"`{name}`", default, sentence(doc)])
     return rows
 
 
