@@ -1,14 +1,14 @@
 # Two commands matter: `make demo` and `make test`. Both set up what they need on the first run.
 #
 #   make demo          curate a few real videos into training clips, with a report (demo-out/report.html)
-#   make test          lint, types, the unit tests and one real run of each main path
-#   make test FAST=1   lint, types and all tests of what changed since main
-#   make test-groups   the other tests that CI runs; GROUP=ray,browser chooses among those of tests/groups.py
+#   make test          lint, types and the tests marked quick, with one real run of each main path
+#   make test FAST=1   lint, types and the quick and CI tests of what changed since main
+#   make test-ci       the tests without a mark, which CI runs too; FOLDER=pipelines/job chooses folders of tests/
 #   make test-install  the wheel, unpinned, with the newest and the lowest versions, and on Python 3.13 (CI: VERSIONS=short)
 #   make properties    property tests with twenty times as many, new examples (or TIMES=…)
 #   make sequences     the same for the state machine that changes datasets
-#   make test-long     those, the extended tests, a two-node cluster whose processes are killed, other people's
-#                      trainers, and large models from the Hugging Face hub; each of LONG_GROUPS is a target too
+#   make test-long     those, and the tests marked long: sweeps, a two-node cluster whose processes are killed, other
+#                      people's trainers, and large models from the Hugging Face hub; with FOLDER=…, only its long tests
 #   make test-gpu      models, a job and training on this machine's GPUs, with a report (test-results/gpu.txt)
 #   make coverage      the lines and branches that no test of CI reaches (test-results/coverage/)
 #   make docs          the manual as a site with search (build/site/); fails on a broken link
@@ -19,8 +19,10 @@
 PYTHON ?= $(shell system=$$(python3 -c 'import sys; print("/usr/bin/python%d.%d" % sys.version_info[:2])'); \
 	$$system -c 'import ensurepip' 2>/dev/null && echo $$system || echo python3)
 TORCH ?= $(if $(filter test-gpu,$(MAKECMDGOALS)),cuda,cpu)
+FOLDER :=
+COVERED := quick,slow
+# The names of 0.9 for parts of a tier (tests/released/groups.py).
 GROUP := slow
-COVERED := quick,slow,extended
 LONG_GROUPS := long-benchmarks long-walk-throughs long-trainers long-models long-training long-jobs long-datasets
 VERSIONS ?= newest lowest python3.13
 export ORT_DISABLE_TELEMETRY := 1
@@ -41,7 +43,11 @@ TESTING := PYTHONDONTWRITEBYTECODE= RAY_AUTH_MODE=disabled RAY_USAGE_STATS_ENABL
 	OMP_NUM_THREADS=1 OPENCV_FOR_THREADS_NUM=1
 # A test process that dies is a failure with a name; where it is replaced, pytest-xdist 3.8 waits for ever.
 PYTEST := $(BIN)/python -m pytest --dist loadgroup --no-loadscope-reorder --max-worker-restart 0
-run_group = $(TESTING) $(PYTEST) -n 3 --group $(1) --durations 15 --junitxml test-results/$(1).xml
+SIDE_BY_SIDE := $(TESTING) $(PYTEST) -n 3 --durations 15
+ONE_BY_ONE := PYTHONDONTWRITEBYTECODE= RAY_USAGE_STATS_ENABLED=0 HF_HUB_OFFLINE=1 OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n 0
+TOP_FOLDERS := $(sort $(patsubst tests/%/,%,$(dir $(wildcard tests/*/test_*.py)))) test_*.py
+# The exit code of pytest for a folder without a test of the tier.
+NO_TESTS := 5
 NEW_EXAMPLES = HYPOTHESIS_PROFILE=long $(TESTING) $(BIN)/python -m pytest -n 2 -m hypothesis --timeout 3600 \
 	--max-worker-restart 0 --junitxml test-results/$@.xml
 STATE_MACHINE := tests/pipelines/together/test_sequences.py
@@ -56,7 +62,7 @@ AZURITE_VERSION := 3.35.0
 AZURITE := .venv/azurite-$(AZURITE_VERSION)/node_modules/.bin/azurite-blob
 ACTIONLINT := .venv/actionlint/bin/actionlint
 
-.PHONY: demo test test-groups test-install test-gpu test-long $(LONG_GROUPS) properties sequences coverage docs system models lint lint-workflow types tests fast format setup clean
+.PHONY: demo test test-ci test-groups test-install test-gpu test-long long-tests $(LONG_GROUPS) properties sequences coverage docs system models lint lint-workflow types tests fast format setup clean
 
 setup: $(READY) ; @:
 
@@ -79,8 +85,12 @@ test: setup system models
 	@$(MAKE) --no-print-directory --keep-going -j 3 lint types $(if $(FAST),fast,tests)
 	@$(TOOK)
 
+test-ci: setup system models
+	@$(SIDE_BY_SIDE) --tier ci --junitxml test-results/ci.xml $(addprefix tests/,$(FOLDER))
+	@$(TOOK)
+
 test-groups: setup system models
-	@$(call run_group,$(GROUP))
+	@$(SIDE_BY_SIDE) --group=$(GROUP) --junitxml test-results/$(GROUP).xml
 	@$(TOOK)
 
 system: setup $(AZURITE)
@@ -119,7 +129,7 @@ types: setup
 	@$(BIN)/mypy
 
 tests: setup
-	@$(call run_group,quick)
+	@$(SIDE_BY_SIDE) --tier quick --junitxml test-results/quick.xml
 
 fast: setup system models
 	@changed=$$($(BIN)/python -m tests.changed); \
@@ -135,12 +145,19 @@ test-gpu:
 	@$(TESTING) $(BIN)/python -m tests.on_gpu
 
 test-long:
-	@$(MAKE) --no-print-directory --keep-going -j 1 GROUP=extended test-groups $(LONG_GROUPS) properties sequences
+	@$(MAKE) --no-print-directory --keep-going -j 1 long-tests $(if $(FOLDER),,properties sequences)
+
+# A process for each folder, so that the Ray which the tests of pipelines/ share does not outlive them.
+long-tests: setup system models
+	@deploy/system-packages.sh long
+	@failed=""; for folder in $(or $(FOLDER),$(TOP_FOLDERS)); do \
+	$(ONE_BY_ONE) --tier long --junitxml "test-results/long/$$(echo "$$folder" | tr -d '*').xml" tests/$$folder; \
+	code=$$?; test $$code = 0 || test $$code = $(NO_TESTS) || failed="$$failed $$folder"; done; \
+	test -z "$$failed" || { echo "long tests failed in:$$failed" >&2; exit 1; }
 
 $(LONG_GROUPS): setup system models
 	@deploy/system-packages.sh long
-	@PYTHONDONTWRITEBYTECODE= RAY_USAGE_STATS_ENABLED=0 HF_HUB_OFFLINE=1 OMP_NUM_THREADS=1 \
-	$(BIN)/python -m pytest -n 0 -m long --group $@ --junitxml test-results/$@.xml
+	@$(ONE_BY_ONE) --group=$@ --junitxml test-results/$@.xml
 
 properties: setup system models
 	@$(NEW_EXAMPLES) --dist worksteal --ignore $(STATE_MACHINE)
@@ -151,7 +168,7 @@ sequences: setup system models
 # Tracing slows the tests, so they get more time. The report is written also if some of them fail.
 coverage: setup system models
 	@rm -rf test-results/coverage
-	@$(TESTING) $(BIN)/coverage run -m pytest -n 2 --dist loadgroup --max-worker-restart 0 --timeout 1200 --group $(COVERED); \
+	@$(TESTING) $(BIN)/coverage run -m pytest -n 2 --dist loadgroup --max-worker-restart 0 --timeout 1200 --group=$(COVERED); \
 	failed=$$?; $(BIN)/coverage combine -q && $(BIN)/coverage html -q -d test-results/coverage/html && \
 	$(BIN)/coverage report && exit $$failed
 

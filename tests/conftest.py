@@ -20,7 +20,14 @@ from playwright.sync_api import Browser
 from tests.browser import chromium
 from tests.examples import load_profile
 
-pytest_plugins = ["tests.crashes", "tests.groups", "tests.scheduling", "tests.object_store", "tests.cloud_stores"]
+pytest_plugins = [
+    "tests.crashes",
+    "tests.tiers",
+    "tests.released.groups",
+    "tests.scheduling",
+    "tests.object_store",
+    "tests.cloud_stores",
+]
 load_profile()
 os.environ.setdefault("HF_HUB_OFFLINE", "1")  # jobs download missing models; a test that wants that says so
 

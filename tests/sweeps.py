@@ -1,4 +1,4 @@
-"""Sweeps over the combinations of two or more parameters, of which CI runs a few."""
+"""Cases of a test, of which CI runs some: sweeps over two or more parameters, and lists that the test does not own."""
 
 from collections.abc import Collection, Mapping
 from itertools import product
@@ -17,3 +17,10 @@ def sweep(axes: Mapping[str, Collection[Any]]) -> pytest.MarkDecorator:
         arguments = [each for its, place in zip(values, places, strict=True) for each in its[place]]
         cases.append(pytest.param(*arguments, marks=() if places in diagonal else pytest.mark.long))
     return pytest.mark.parametrize(names, cases)
+
+
+def with_long(values: Collection[Any], *long: Any) -> list[Any]:
+    """All values of one parameter as cases for `parametrize`, with the mark `long` on those that follow them."""
+    if unknown := [each for each in long if each not in values]:
+        raise ValueError(f"{unknown[0]!r} is to be a long case, but is not among the values")
+    return [pytest.param(each, marks=pytest.mark.long if each in long else ()) for each in values]

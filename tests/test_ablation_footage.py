@@ -3,6 +3,7 @@
 from typing import Any
 
 import numpy as np
+import pytest
 
 from tests.benchmarks.ablation_results import compare, verdicts
 from tests.benchmarks.ablation_sets import SETS
@@ -35,6 +36,7 @@ def test_planted_cuts_are_found_in_the_right_direction() -> None:
     ]
 
 
+@pytest.mark.long
 def test_equal_sets_seldom_differ() -> None:
     draws = np.random.default_rng(0)
     studies = [said(draws, (0.2, 0.2, 0.2)) for _ in range(100)]

@@ -2,7 +2,11 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.changed import touched
+
+pytestmark = pytest.mark.quick
 
 
 def test_a_module_brings_the_tests_that_import_it(tmp_path: Path) -> None:

@@ -4,6 +4,8 @@ import pytest
 
 from tests.damage import bounded
 
+pytestmark = pytest.mark.quick
+
 
 def test_a_reader_that_never_ends_is_stopped() -> None:
     with pytest.raises(pytest.fail.Exception, match="still reading"), bounded():

@@ -12,10 +12,11 @@ from click.testing import CliRunner
 import clipmill
 from pipelines.commands.main import COMMANDS, main
 from tests import results_plot
-from tests.groups import LONG_GROUPS
 from tests.manual_site import PAGES
 from tests.references import FENCED, ROOT, regenerated
+from tests.released.groups import LONG_GROUPS
 
+pytestmark = pytest.mark.quick
 each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 

@@ -15,6 +15,7 @@ import pytest
 
 from curation.moved import MOVED
 
+pytestmark = pytest.mark.quick
 ROOT = Path(__file__).parents[1]
 CORE = "hooks errors catalog spec export report inputs store job"
 FEATURES = "choices search selection trainers changes ablation"

@@ -16,6 +16,8 @@ from tests import manual_site
 from tests.manual_site import PAGES, ROOT, SETTINGS
 from tests.reference_pages import commands, environment, run_file
 
+pytestmark = pytest.mark.quick
+
 
 def test_the_navigation_has_every_page_once():
     navigation = json.dumps(tomllib.loads(SETTINGS.read_text())["project"]["nav"])

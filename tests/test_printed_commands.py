@@ -3,8 +3,11 @@
 import ast
 import re
 
+import pytest
+
 from tests.test_imports import ROOT, modules
 
+pytestmark = pytest.mark.quick
 _COMMANDS = "ablate|curate|dashboard|decide|evaluate|export|find|plan|report|sample|score|serve|submit|train"
 _UP_TO_AN_ARGUMENT = rf"clipmill ({_COMMANDS})( [\w.=/-]+)* "
 

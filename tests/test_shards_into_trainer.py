@@ -3,6 +3,7 @@
 import json
 import math
 
+import pytest
 import yaml
 from click.testing import CliRunner
 
@@ -12,6 +13,8 @@ from pipelines.api.whole_job import curate
 from pipelines.commands.main import main
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
+
+pytestmark = pytest.mark.quick
 
 
 def test_a_jobs_shards_train_a_model_and_both_record_the_version(tmp_path):

@@ -1,4 +1,4 @@
-# For every change, as parallel jobs: the targets of .ci/run, the extended tests and the CPU image.
+# For every change, as parallel jobs: the targets of .ci/run and the CPU image.
 # At night: the long tests and coverage.
 name: tests
 
@@ -35,14 +35,10 @@ jobs:
       matrix:
         target:
           - test
-          - test-groups GROUP=ray
-          - test-groups GROUP=browser
-          - test-groups GROUP=curation
-          - test-groups GROUP=model
-          - test-groups GROUP=jobs
-          - test-groups GROUP=recovery
-          - test-groups GROUP=datasets
-          - test-groups GROUP=extended
+          - test-ci FOLDER=curation
+          - test-ci FOLDER=model
+          - test-ci FOLDER=pipelines
+          - test-ci FOLDER="deploy outside_trainers released workers test_*.py"
           - test-install VERSIONS=short
           - docs
           - lint-workflow
@@ -78,5 +74,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [long-benchmarks, long-walk-throughs, long-trainers, long-models, long-training, long-jobs, long-datasets, properties, sequences, coverage]
+        target:
+          - test-long FOLDER=curation
+          - test-long FOLDER=model
+          - test-long FOLDER=pipelines
+          - test-long FOLDER="deploy outside_trainers released workers"
+          - test-long FOLDER="test_*.py"
+          - properties
+          - sequences
+          - coverage
     steps: *steps

@@ -55,10 +55,10 @@ def test_the_simulation_refuses_what_cuda_refuses():
     ("role", "name", "weights", "options", "dtype"),
     [
         ("flow", "farneback_torch", None, {}, torch.float32),
-        ("flow", "rife", None, {}, torch.bfloat16),
+        pytest.param("flow", "rife", None, {}, torch.bfloat16, marks=pytest.mark.long),
         ("flow", "raft_small", raft, {"pixels": 1, "updates": 1}, torch.bfloat16),
         ("text", "craft_all", None, {}, torch.bfloat16),
-        ("similarity", "conse", None, {}, torch.float32),
+        pytest.param("similarity", "conse", None, {}, torch.float32, marks=pytest.mark.long),
         (
             "similarity",
             "clip_vit_b32_openai",
@@ -81,10 +81,18 @@ def test_scores_agree_with_the_cpu(tmp_path, role, name, weights, options, dtype
 @pytest.mark.parametrize(
     ("role", "name", "weights", "dtype"),
     [
-        ("caption_spatial", "coca_vit_l14", lambda at: tiny_open_clip.folder(at, tiny_open_clip.COCA), torch.bfloat16),
+        pytest.param(
+            "caption_spatial",
+            "coca_vit_l14",
+            lambda at: tiny_open_clip.folder(at, tiny_open_clip.COCA),
+            torch.bfloat16,
+            marks=pytest.mark.long,
+        ),
         ("caption_temporal", "videoblip_opt_2_7b", lambda at: tiny_video_blip.folder(at, "opt"), torch.bfloat16),
         ("caption_temporal", "videoblip_flan_t5_xl", lambda at: tiny_video_blip.folder(at, "t5"), torch.bfloat16),
-        ("caption_merge", "qwen2_5_1_5b", tiny_language_model.folder, torch.bfloat16),
+        pytest.param(
+            "caption_merge", "qwen2_5_1_5b", tiny_language_model.folder, torch.bfloat16, marks=pytest.mark.long
+        ),
         ("caption_spatial", "smolvlm2_500m", tiny_vlm.smolvlm, torch.float16),  # a card older than Ampere
         ("caption_temporal", "qwen3_vl_8b", tiny_vlm.qwen3_vl, torch.bfloat16),
     ],

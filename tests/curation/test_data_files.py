@@ -4,6 +4,8 @@ import pytest
 
 from curation.data_files import read_json, read_yaml
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize(
     ("text", "message"),

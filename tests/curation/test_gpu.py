@@ -10,6 +10,8 @@ import torch
 from curation import gpu as _gpu
 from tests.gpus import install_gpus
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize(
     ("listed", "gib"),

@@ -8,6 +8,7 @@ import pytest
 
 from curation import machine, mounts
 
+pytestmark = pytest.mark.quick
 MIB = 2**20
 Confine = Callable[[str, list[str], dict[str, object]], None]
 

@@ -7,6 +7,7 @@ import pytest
 from tests.benchmarks.mutations import MUTATIONS, Seen, mutate, run
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_every_mutated_film_has_an_outcome(tmp_path: Path) -> None:
     seen: Seen = run(tmp_path, files=36)

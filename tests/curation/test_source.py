@@ -25,6 +25,7 @@ from curation.video.probe import probe
 from curation.video.remarks import remark
 from tests.bad_media import EXPECTED, damage, write_bad_films
 from tests.media import Shot, film, make_film, render
+from tests.sweeps import with_long
 
 SETTINGS = SourceSettings(min_s=1.0, max_s=4.0)
 LOST = ("lost_transition_s", "lost_short_s", "lost_keyframe_s", "lost_error_s")
@@ -47,7 +48,7 @@ def seconds_close(row: dict[str, Any]) -> bool:
     return abs(row["kept_s"] + sum(row[name] for name in LOST) - row["duration_s"]) < 1e-6
 
 
-@pytest.mark.parametrize("name", EXPECTED)
+@pytest.mark.parametrize("name", with_long(EXPECTED, "good.mp4"))
 def test_each_source_is_one_row_with_its_reason(films: Path, name: str) -> None:
     segments, row = run(films / name)
     assert (row["status"], row["reason"]) == EXPECTED[name], row["message"]
@@ -93,6 +94,7 @@ def write_transport_stream(path: Path, first: int, frames: int, sounds: int) -> 
             out.mux(track.encode(None))
 
 
+@pytest.mark.long
 def test_a_transport_stream_that_gains_streams_halfway(tmp_path: Path) -> None:
     film = tmp_path / "broadcast.ts"
     for first, frames, sounds in ((0, 150, 0), (150, 25, 30), (175, 150, 0)):  # libav looks at both ends of a file
@@ -244,6 +246,7 @@ def test_a_gate_keeps_a_clip_whose_score_is_the_bound(films: Path) -> None:
         assert segments[0].clips[0].row["gate"] is None, side
 
 
+@pytest.mark.long
 def test_segments_are_bounded_and_say_the_same(films: Path, tmp_path: Path) -> None:
     long = tmp_path / "long.mp4"
     make_film(long, [Shot("bikes.1", 60), Shot("bunny", 60), Shot("bikes.2", 60)], gop=25)

@@ -1,9 +1,13 @@
 """A stored clip whose overlays are scored again keeps its trim for a possible cut."""
 
+import pytest
+
 from curation.dataset.segment import FinishedClip
 from curation.source import SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
 from tests.media import Shot, make_film
+
+pytestmark = pytest.mark.quick
 
 
 def test_scoring_the_overlays_again_keeps_the_trim_for_a_possible_cut(tmp_path):

@@ -143,7 +143,7 @@ def prepare_tests(folder: Path) -> None:
 
 
 def run_tests(folder: Path, *tests: str) -> None:
-    _run(folder, "venv/bin/python", "-m", "pytest", *(f"tests/{each}" for each in tests))
+    _run(folder, "venv/bin/python", "-m", "pytest", "--tier=quick,ci,long", *(f"tests/{each}" for each in tests))
 
 
 def _copy(target: Path, *pathspecs: str) -> None:

@@ -55,7 +55,10 @@ def on_fake_gpu(model, device=GPU):
         yield
 
 
-@pytest.mark.parametrize(("task", "offload"), [(task, task == "orbit") for task in FRAMES])
+@pytest.mark.parametrize(
+    ("task", "offload"),
+    [pytest.param(task, task == "orbit", marks=() if task == "interpolation" else pytest.mark.long) for task in FRAMES],
+)
 def test_sampling_and_the_loss_mix_no_devices(task, offload):
     model = tiny_random_model(task, frames=3, autoencoder="kl" if task == "image_to_video" else "haar")
     model.offloaded = offload

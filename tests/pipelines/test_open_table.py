@@ -151,6 +151,7 @@ def test_a_table_that_cannot_be_joined_changes_nothing(root: Path) -> None:
     assert clips.to_arrow() == before
 
 
+@pytest.mark.long
 def test_a_saved_selection_keeps_exactly_its_clips(root: Path) -> None:
     clips = open_clips(root)
     tall = clips.filter({"height": {"min": 720}})

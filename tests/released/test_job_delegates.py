@@ -1,5 +1,6 @@
 """Released entry points that jobs no longer use, under their released names."""
 
+import pytest
 from pipelines.job.execution.gpus import GpuShare
 from pipelines.job.execution.pools import plan_pools
 from pipelines.job.processes import suffice
@@ -7,6 +8,8 @@ from pipelines.job.survey import gather, survey
 
 from pipelines.catalog.dataset import Dataset
 from tests.pipelines.job.jobs import job
+
+pytestmark = pytest.mark.quick
 
 
 def test_local_processes_suffice_unless_the_spec_asks_for_actors(tmp_path):

@@ -15,6 +15,8 @@ import pytest
 
 from tests.released.list_names import Entry, commands, describe, describe_member, routes
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture(params=sorted(Path(__file__).parent.glob("*.json")), ids=lambda path: path.stem)
 def released(request: pytest.FixtureRequest) -> dict[str, dict[str, Entry]]:

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -17,6 +18,7 @@ from curation.decisions.decide import resolve
 from curation.decisions.rules import parse_rules
 from curation.decisions.score_columns import Ranked
 
+pytestmark = pytest.mark.quick
 KNOWN = tuple(each for each in schema.SCORES if each.name in ("motion.coarse", "camera", "text_area"))
 NAN, INF = math.nan, math.inf
 

@@ -14,7 +14,7 @@ from tests.curation.scorers.camera_moves import camera_move, shifts
 from tests.media import Shot, film_frames, make_film
 from workers.wire import message, messages, pack, unpack
 
-pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
+pytestmark = [pytest.mark.quick, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 
 
 def test_per_clip_gives_each_clip_its_answers_or_its_reason():

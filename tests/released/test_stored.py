@@ -5,7 +5,6 @@ This is a program as people wrote it for the release: it names modules as they w
 
 import io
 import json
-import random
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -42,16 +41,19 @@ WITH_ALL_SCORES = ("8d2c42f", "8a73374", "0e0d16a")  # releases after which no d
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Each test gets the first release, the newest, and one that its name seeds. The rest of the matrix is long."""
+    """Each test gets the first release and the newest in CI. The rest of the matrix is long."""
     if "place" not in metafunc.fixturenames or metafunc.definition.get_closest_marker("parametrize"):
         return
-    first, *others = (each for each in ARCHIVES if each != NEWEST)
-    sample = first, NEWEST, random.Random(metafunc.function.__name__).choice(others)
-    cases = [
-        pytest.param(each, id=each.name.partition(".")[0], marks=() if each in sample else pytest.mark.long)
-        for each in ARCHIVES
-    ]
-    metafunc.parametrize("place", cases, indirect=True)
+    metafunc.parametrize("place", releases(), indirect=True)
+
+
+def releases(also_in_ci: str = "") -> list[Any]:
+    cases = []
+    for archive in ARCHIVES:
+        name = archive.name.partition(".")[0]
+        is_in_ci = archive in (ARCHIVES[0], NEWEST) or name == also_in_ci
+        cases.append(pytest.param(archive, id=name, marks=() if is_in_ci else pytest.mark.long))
+    return cases
 
 
 @pytest.fixture
@@ -171,6 +173,7 @@ def test_the_dashboard_says_what_other_thresholds_would_keep(place: Path) -> Non
         assert answer.funnel["steps"][-1]["clips"] == kept
 
 
+@pytest.mark.parametrize("place", releases(also_in_ci="215dd8e"), indirect=True)
 def test_exported_shards_open_in_webdataset_and_in_the_trainer(place: Path) -> None:
     shards = place / "dataset/shards/default"
     samples = list(webdataset.WebDataset(str(shards / "000000.tar"), shardshuffle=False))

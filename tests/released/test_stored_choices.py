@@ -39,7 +39,7 @@ def said(place: Path) -> dict[str, Any]:
     return approximately(json.loads((place / "answers.json").read_text()))
 
 
-@pytest.mark.parametrize("name", cases(DATASETS, always=[*EXPORTED, "large"]))
+@pytest.mark.parametrize("name", cases(DATASETS, always=["spans"]))
 def test_a_dataset_has_the_same_clips_decisions_and_sets(place: Path, said: dict[str, Any], name: str) -> None:
     assert answers.of_dataset(place / name) == said["datasets"][name]
 
@@ -112,6 +112,7 @@ def test_its_choices_follow_other_spans_and_its_folder_follows_a_move(place: Pat
     assert not files_with(place / "spans-set", [b"the last second of 0", cropped.clip_id.encode()])
 
 
+@pytest.mark.long
 def test_its_spans_and_new_spans_of_the_same_file_are_one_video_in_a_merge(place: Path) -> None:
     def of_video(folder: str) -> int:
         return sum("/0.mp4" in clip.source_uri for clip in clipmill.open(place / folder))

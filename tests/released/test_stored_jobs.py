@@ -20,7 +20,7 @@ from tests.pipelines.job.in_process import in_process
 from tests.released.stored import ARCHIVES, NEWEST, unpacked
 
 RELEASES = [archive.name.partition(".")[0] for archive in ARCHIVES]
-ALWAYS = {("rerun", "0dda533", "clean"), ("rerun", "9e80cf6", "clean"), ("resume", "9e80cf6", "clean")}
+ALWAYS = {("rerun", "0dda533", "clean"), ("resume", "9e80cf6", "clean")}
 ALWAYS |= {("rerun", NEWEST.name.partition(".")[0], "clean"), ("add", "0dda533", "finetune")}
 """The rest of the matrix is long."""
 TOO_SMALL = "niqe unscored"

@@ -14,7 +14,7 @@ from pipelines.spec import parse_spec
 from pipelines.spec.former_models import with_former_models
 from tests.pipelines.job.in_process import in_process
 from tests.released.make_preset import CURATE, pan
-from tests.released.stored import unpacked
+from tests.released.stored import NEWEST, unpacked
 from tests.released.test_stored_jobs import clip_ids, run
 
 FOLDER = Path(__file__).with_name("preset")
@@ -32,7 +32,10 @@ def filters(out: Path) -> dict:
     return filters_in(clipmill.open(out, "default").record)
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize(
+    "release",
+    [pytest.param(each, marks=() if each == NEWEST.name.partition(".")[0] else pytest.mark.long) for each in RELEASES],
+)
 def test_the_same_command_keeps_the_same_clips(place: Path) -> None:
     out = place / "dataset"
     kept, rules = clip_ids(out, "default"), filters(out)
@@ -61,7 +64,7 @@ def test_adding_and_scoring_keep_them_too_and_adopting_says_what_changes(place: 
 
 
 @pytest.mark.parametrize("release", ["1df1ced"])
-@pytest.mark.parametrize("folder", ["parts/1", "elsewhere/1"])
+@pytest.mark.parametrize("folder", [pytest.param("parts/1", marks=pytest.mark.long), "elsewhere/1"])
 def test_partitions_from_both_sides_of_an_upgrade_merge_with_the_earlier_rules(place: Path, folder: str) -> None:
     said = run(*CURATE, "-o", place / folder, "--partition", "1/2")
     assert (NEWER in said) == (folder == "parts/1")

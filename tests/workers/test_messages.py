@@ -19,6 +19,8 @@ from workers._released.segments import score_segments
 from workers.wire import message, messages, pack, unpack
 from workers.writer import WriterActor
 
+pytestmark = pytest.mark.quick
+
 
 def segment() -> Segment:
     rng = np.random.default_rng(0)

@@ -16,6 +16,8 @@ from workers.node_check import Needs, check_node, code_digest, marked, missing_w
 from workers.on_ray import Worker
 from workers.wire import message
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture
 def needs(tmp_path):

@@ -15,6 +15,8 @@ from tests.media import Shot, make_film
 from workers.source import SourceActor
 from workers.wire import messages
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize("name", [b"bad\xff.mp4", b"100%\xff%FF.mp4", b"a::b.mp4"])
 def test_a_film_of_any_name_is_curated_once(tmp_path: Path, name: bytes) -> None:

@@ -12,6 +12,8 @@ from tests.media import small_bikes
 from workers.source import SourceActor
 from workers.writer import WriterActor
 
+pytestmark = pytest.mark.quick
+
 
 def test_one_video_is_one_trace_through_the_graph(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(tracing.VARIABLE, str(tmp_path / "traces"))

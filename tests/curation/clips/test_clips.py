@@ -14,13 +14,14 @@ from curation.video.probe import VideoInfo, probe
 from tests.curation.clips.clip_films import FILMS, Made, as_cut
 from tests.curation.clips.clip_proof import frames_by_pts, prove_all, span
 from tests.media import film
+from tests.sweeps import with_long
 
 # Where at least this share of the clips' seconds must be copied in smart mode: the dissolve lies inside a GOP.
 COPIED_SHARE = {"h264_open.mp4": 0.0, "h264_one_key.mp4": 0.3, "av1.mp4": 0.3, "mpeg4.mp4": 0.0, "mpeg4.avi": 0.0}
 COPIED_SHARE |= {"vp9_10_bit.webm": 0.0, "av1_10_bit.mp4": 0.3}
 
 
-@pytest.mark.parametrize("name", FILMS)
+@pytest.mark.parametrize("name", with_long(FILMS, "h264.mp4"))
 def test_every_clip_shows_exactly_its_frames(made: Made, name: str, tmp_path: Path) -> None:
     info, cuts = made(name)
     frames = frames_by_pts(info.path)
@@ -84,7 +85,15 @@ def _assert_sound(clip: Clip, info: VideoInfo, sound_end_s: float) -> None:
             assert heard_s - frame_s - 0.001 < end_s < length_s + frame_s
 
 
-@pytest.mark.parametrize("name", ["h264_b5.mp4", "h264_open.mp4", "hevc_open.mp4", "vp9.webm"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param("h264_b5.mp4", marks=pytest.mark.long),
+        pytest.param("h264_open.mp4", marks=pytest.mark.long),
+        pytest.param("hevc_open.mp4", marks=pytest.mark.long),
+        "vp9.webm",
+    ],
+)
 def test_a_cut_may_lie_at_any_offset_in_a_gop(made: Made, name: str, tmp_path: Path) -> None:
     """Two clips meet at every frame of a GOP and of its neighbours, in one pass each."""
     info, _ = made(name)
@@ -112,7 +121,14 @@ def test_clips_partition_a_film_at_random(made: Made, tmp_path: Path) -> None:
     prove_all(every, info, frames, tmp_path)
 
 
-@pytest.mark.parametrize("name", ["bikes.mp4", "bigbuckbunny.mp4", "carphone_pristine.mp4"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param("bikes.mp4", marks=pytest.mark.long),
+        pytest.param("bigbuckbunny.mp4", marks=pytest.mark.long),
+        "carphone_pristine.mp4",
+    ],
+)
 def test_real_films_keep_all_footage_outside_cuts(name: str, tmp_path: Path) -> None:
     info = probe(film(name))
     cuts = [as_cut(info, at, at) for at in (30, 76, 137, 187, 242)] if name == "bikes.mp4" else []

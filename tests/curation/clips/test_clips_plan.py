@@ -14,6 +14,8 @@ from curation.video.probe import VideoInfo
 from tests.curation.clips.film_info import film
 from tests.examples import examples
 
+pytestmark = pytest.mark.quick
+
 
 def hard(frame: int) -> Cut:
     return Cut(frame, frame / 25, "hard", frame, frame, 1.0, 1.0)

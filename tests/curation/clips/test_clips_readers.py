@@ -184,6 +184,7 @@ def _served(clips: dict[str, bytes]) -> Iterator[str]:
         server.server_close()
 
 
+@pytest.mark.long
 def test_chromium_shows_every_frame(smart_clip: Get, browser: Browser) -> None:
     """H.264 and VP9; builds of Chromium without a licence for HEVC do not play it at all."""
     made = {name: smart_clip(name) for name in FILMS if not name.startswith("hevc")}

@@ -43,7 +43,7 @@ def _heard(clip: Clip) -> tuple[str, np.ndarray, set[tuple[int, int]]]:
         return container.streams.audio[0].codec_context.name, samples, formats
 
 
-@pytest.mark.parametrize("codec", ["mp2", "aac", "ac3"])
+@pytest.mark.parametrize("codec", ["mp2", pytest.param("aac", marks=pytest.mark.long), "ac3"])
 def test_sound_that_changes_its_format_is_heard_in_one_in_every_clip(tmp_path: Path, codec: str) -> None:
     info = _broadcast(tmp_path, codec)
     assert info.frames == 100

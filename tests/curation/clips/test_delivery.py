@@ -18,6 +18,7 @@ from curation.clips.render import render, render_frames, render_pieces
 from tests.curation.clips.deliveries import delivery_of
 from tests.pipelines.export.cropping import SIDES, footage
 
+pytestmark = pytest.mark.quick
 ROW = {"width": 256, "height": 144, "frames": 60, "rate_fps": 30.0, "duration_s": 2.0}
 BARRED = "pad=256:144:0:18:lime,fps=30"
 INSIDE = Box(0, 18, 256, 108)

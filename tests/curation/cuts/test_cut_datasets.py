@@ -9,6 +9,7 @@ import pytest
 from tests.benchmarks.cut_datasets import load
 from tests.benchmarks.cut_scoring import Span, settled
 
+pytestmark = pytest.mark.quick
 HARD, DISSOLVE = Span("hard", 100, 100), Span("gradual", 201, 210)
 
 

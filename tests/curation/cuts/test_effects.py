@@ -20,6 +20,7 @@ from curation.video.probe import probe
 from tests.benchmarks.hidden_cuts import banner, blurred_bars, inset, under
 from tests.media import BIKES_CUTS, film
 
+pytestmark = pytest.mark.quick
 BLACK = (16, 128, 128)
 
 

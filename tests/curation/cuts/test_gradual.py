@@ -83,6 +83,7 @@ def test_cuts_a_frame_or_two_apart_are_one_transition() -> None:
     assert [(b.kind, b.before, b.after) for b, _ in merged] == [("gradual", 17, 20), ("hard", 30, 31)]
 
 
+@pytest.mark.parametrize("found", [pytest.param("cascade", marks=pytest.mark.long), "paper"], indirect=True)
 def test_dark_films_have_all_their_transitions(found: Find, tmp_path: Path) -> None:
     shots = [Shot(piece, 100, gain=0.35) for piece in ("bunny", "bikes.3", "carphone", "bikes.0")]
     joins = (Join("dissolve", 24), Join(), Join("fade_black", 24))
@@ -95,20 +96,29 @@ def test_dark_films_have_all_their_transitions(found: Find, tmp_path: Path) -> N
 
 
 FLASHES = (Shot("carphone", 150, flashes=(40, 41, 90)), Shot("bikes.3", 150, flashes=(60, 61, 62)))
+ZOOM = Shot("bunny", 150, move="zoom_in")
+UNCUT = [
+    Shot("bunny", 150, move="pan", seed=1),
+    Shot("bunny", 330, move="pan", seed=2),  # over the edge of a hill: at 16x9 a wipe from ground to sky
+    Shot("bikes.3", 150, move="pan", seed=2, speed=2.0),
+    ZOOM,
+    Shot("bikes.4", 150, move="shake", seed=3),
+    *FLASHES,
+    Shot("bikes.2", 120),  # a car passes close to the camera
+    Shot("bunny", 150, move="static"),
+]
 
 
 @pytest.mark.parametrize(
-    "shot",
+    ("found", "shot"),
     [
-        Shot("bunny", 150, move="pan", seed=1),
-        Shot("bunny", 330, move="pan", seed=2),  # over the edge of a hill: at 16x9 a wipe from ground to sky
-        Shot("bikes.3", 150, move="pan", seed=2, speed=2.0),
-        Shot("bunny", 150, move="zoom_in"),
-        Shot("bikes.4", 150, move="shake", seed=3),
-        *FLASHES,
-        Shot("bikes.2", 120),  # a car passes close to the camera
-        Shot("bunny", 150, move="static"),
+        pytest.param(
+            name, shot, id=f"{name}-shot{k}", marks=pytest.mark.long if (name, shot) == ("cascade", ZOOM) else ()
+        )
+        for name in ("cascade", "paper")
+        for k, shot in enumerate(UNCUT)
     ],
+    indirect=["found"],
 )
 def test_motion_flashes_and_passers_by_are_no_cuts(found: Find, tmp_path: Path, shot: Shot) -> None:
     assert found(make_film(tmp_path / "a.mp4", [shot], [], size=SIZE).path) == []

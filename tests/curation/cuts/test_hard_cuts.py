@@ -61,7 +61,16 @@ def test_hard_cuts_are_exact_in_every_codec(found: Find, tmp_path: Path, name: s
 
 
 @pytest.mark.parametrize(
-    "colours", ["hue=s=0", "hue=s=0,eq=contrast=0.5", "hue=s=0,colorchannelmixer=.9:0:0:0:0:.8:0:0:0:0:.6"]
+    ("found", "colours"),
+    [
+        ("cascade", "hue=s=0"),
+        ("cascade", "hue=s=0,eq=contrast=0.5"),
+        ("cascade", "hue=s=0,colorchannelmixer=.9:0:0:0:0:.8:0:0:0:0:.6"),
+        pytest.param("paper", "hue=s=0", marks=pytest.mark.long),
+        ("paper", "hue=s=0,eq=contrast=0.5"),
+        pytest.param("paper", "hue=s=0,colorchannelmixer=.9:0:0:0:0:.8:0:0:0:0:.6", marks=pytest.mark.long),
+    ],
+    indirect=["found"],
 )
 def test_films_without_colours_have_all_their_cuts(found: Find, tmp_path: Path, colours: str) -> None:
     gops = ("250", "24")
@@ -98,7 +107,9 @@ def test_cuts_of_av1_are_exact_wherever_they_fall(found: Find, tmp_path: Path, f
     assert [n for n, _ in FilmFrames(info).exact(np.arange(60, 71))] == list(range(60, 71))
 
 
-@pytest.mark.parametrize("codec", ["libx264", "libx265", "mpeg4"])
+@pytest.mark.parametrize(
+    "codec", [pytest.param("libx264", marks=pytest.mark.long), pytest.param("libx265", marks=pytest.mark.long), "mpeg4"]
+)
 def test_a_cut_among_the_frames_that_lead_into_a_key_frame(tmp_path: Path, codec: str) -> None:
     """Frames that are stored after a key frame and shown before it may belong to its shot."""
     shots = (Shot("bunny", 100), Shot("carphone", 75), Shot("bikes.3", 75))

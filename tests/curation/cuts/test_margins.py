@@ -7,6 +7,8 @@ import pytest
 from curation.cuts.cut import Cut
 from curation.cuts.margins import with_margins
 
+pytestmark = pytest.mark.quick
+
 
 def cut(start, end, confidence=1.0):
     return Cut(end, end / 25, "hard" if start == end else "gradual", start, end, confidence, 25, confidence)

@@ -32,7 +32,7 @@ def test_passing_over_steady_gops_loses_nothing(tmp_path: Path) -> None:
     assert [cut.kind for cut in CascadeDetector().detect(info)] == ["hard", "gradual", "hard"]
 
 
-@pytest.mark.parametrize("kind", ["dissolve", "fade_black"])
+@pytest.mark.parametrize("kind", ["dissolve", pytest.param("fade_black", marks=pytest.mark.long)])
 def test_a_gop_is_left_once_it_agrees_with_the_next_key_frame(tmp_path: Path, kind: Any) -> None:
     shots = (Shot("carphone", 140), Shot("bunny", 500, move="static"), Shot("bikes.3", 120, move="static"))
     labels = make_film(tmp_path / "a.mp4", shots, [Join(kind, 20), Join()], size=SIZE)
@@ -127,7 +127,16 @@ def test_p_frames_that_grow_towards_a_light_key_frame_may_be_a_transition(tmp_pa
         assert sparse.even(film, 0, stop, sparse.Steadiness()) == steady
 
 
-@pytest.mark.parametrize("rate", [["-bufsize", "60k"], ["-bufsize", "100k", "-x264-params", "nal-hrd=cbr"]])
+@pytest.mark.parametrize(
+    ("found", "rate"),
+    [
+        pytest.param("cascade", ["-bufsize", "60k"], id="cascade-rate0", marks=pytest.mark.long),
+        pytest.param("cascade", ["-bufsize", "100k", "-x264-params", "nal-hrd=cbr"], id="cascade-rate1"),
+        pytest.param("paper", ["-bufsize", "60k"], id="paper-rate0"),
+        pytest.param("paper", ["-bufsize", "100k", "-x264-params", "nal-hrd=cbr"], id="paper-rate1"),
+    ],
+    indirect=["found"],
+)
 def test_a_constant_rate_hides_no_cuts(found: Find, tmp_path: Path, rate: list[str]) -> None:
     """Sizes of packets say nothing where filler or a small buffer keeps them alike."""
     shots = (Shot("bikes.3", 130), Shot("bunny", 18), Shot("bikes.3", 164), Shot("carphone", 18), Shot("bikes.3", 120))

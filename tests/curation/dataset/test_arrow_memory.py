@@ -4,8 +4,11 @@ import sys
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
 
 from curation.dataset.arrow_memory import arrow_file
+
+pytestmark = pytest.mark.quick
 
 
 def test_a_file_in_memory_is_read_without_pythons_memory() -> None:

@@ -12,6 +12,7 @@ from curation.dataset.column_writer import write_with_columns
 from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.segment import parquet_bytes
 
+pytestmark = pytest.mark.quick
 ROWS = 300
 NEW = {"added": pa.array(np.linspace(0, 1, ROWS)), "gate": pa.array([None, "motion"] * (ROWS // 2))}
 AFTER = merged_schema([pa.schema({"added": pa.float64(), "mine": pa.int64()})])

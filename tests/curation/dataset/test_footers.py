@@ -8,6 +8,8 @@ from curation.dataset.column_reader import ColumnReader, naming_damage
 from curation.dataset.footers import open_parquet, read_footer
 from curation.dataset.segment import parquet_bytes
 
+pytestmark = pytest.mark.quick
+
 
 def test_no_flipped_bit_of_a_footer_aborts_the_process():
     table = pa.table({"s": ["a", None], "f": pa.array([1, 2], pa.float32()), "n": pa.nulls(2, pa.int64())})

@@ -13,6 +13,7 @@ import pytest
 from curation.dataset.lists import ListError, NoColumn, read_list, suffix_of
 from tests.curation.dataset.saved_lists import CSV, workbook
 
+pytestmark = pytest.mark.quick
 ROWS = [("été à Nice.mp4", "a dog, running"), ("b.mp4", 'two "big" waves')]
 ITEMS = [{"uri": uri, "caption": caption, "year": 2024} for uri, caption in ROWS]
 

@@ -13,6 +13,8 @@ from curation.dataset.lists import ListError, read_list
 from tests.curation.dataset.saved_lists import CSV, workbook
 from tests.damage import DAMAGE, ENDS, Damage, bounded, damaged
 
+pytestmark = pytest.mark.quick
+
 
 def parquet() -> bytes:
     sink = io.BytesIO()

@@ -11,6 +11,7 @@ from s3fs import S3File
 from curation.dataset import store_cache
 from curation.dataset.column_reader import open_columns
 from curation.dataset.storage import Storage
+from tests.sweeps import with_long
 
 pytestmark = pytest.mark.xdist_group("seaweedfs")
 
@@ -33,6 +34,7 @@ def write_table(storage, rows=ROWS):
     return table
 
 
+@pytest.mark.parametrize("any_bucket", with_long(["s3", "azure", "gcs"], "s3", "azure"), indirect=True)
 def test_every_store_gives_the_rows_of_the_file_that_is_there_now(any_bucket):
     storage, names = Storage(any_bucket), ["label", "a", "list", "c"]
     for rows in (ROWS, ROWS + 7):

@@ -14,6 +14,8 @@ from werkzeug.serving import make_server
 
 from curation.dataset.storage import Storage
 
+pytestmark = pytest.mark.quick
+
 
 class NoCredentials(Exception):
     """As an object store's library has it: no OSError."""

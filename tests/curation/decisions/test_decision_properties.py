@@ -88,6 +88,7 @@ def test_the_order_of_rules_changes_no_clip(
     assert kept(scores, {name: rules[name] for name in names}) == kept(scores, rules)
 
 
+@pytest.mark.long
 @examples(15)
 @given(_CLIPS, _RULES, st.floats(-1, 1), st.floats(0, 1), st.sampled_from(["motion.coarse", "text_area"]))
 def test_a_stricter_threshold_never_keeps_more(

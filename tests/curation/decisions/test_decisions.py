@@ -20,6 +20,8 @@ from curation.decisions.statistics import funnel
 from tests.curation.decisions.stored_scores import stored_scores
 from tests.examples import examples
 
+pytestmark = pytest.mark.quick
+
 
 def table(rows: list[dict[str, Any]]) -> pa.Table:
     """Clips with the given columns; ids c000, c001, ...; one second each."""

@@ -10,6 +10,8 @@ from curation.dataset.schema import CLIPS
 from curation.decisions.lacking import Measure, lacking, measures, read_columns, roles_of, written_columns
 from curation.weights.registry import choose
 
+pytestmark = pytest.mark.quick
+
 
 def test_what_a_model_has_said_stands_and_what_failed_does_not() -> None:
     wanted = {"nsfw": measures(choose("off", {"nsfw": {"implementation": "open_nsfw"}}), motion=False)["nsfw"]}

@@ -11,6 +11,7 @@ from curation.decisions.by_part import Scores
 from curation.decisions.other_columns import other_columns
 from tests.curation.decisions.stored_scores import stored_scores
 
+pytestmark = pytest.mark.quick
 WHOLE = {"crop_left": 0.0, "crop_top": 0.0, "crop_right": 1.0, "crop_bottom": 1.0}
 WIDE = WHOLE | {"crop_top": 0.1199, "crop_bottom": 0.8801}
 PILLARS = WHOLE | {"crop_left": 0.1302, "crop_right": 0.8699}

@@ -12,6 +12,8 @@ from curation.decisions.rules import parse_rules
 from curation.decisions.score_columns import ROWS, over_blocks, spread
 from tests.curation.decisions.stored_scores import stored_scores
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture(scope="module")
 def clips() -> pa.Table:

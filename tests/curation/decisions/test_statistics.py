@@ -24,6 +24,8 @@ from tests.curation.decisions.stored_scores import open_scores, stored_scores
 from tests.examples import examples
 from tests.synthetic import make_dataset
 
+pytestmark = pytest.mark.quick
+
 RULES: dict[str, Any] = {
     "motion.coarse": {"drop_lowest": "25%"},
     "text_area": {"max": 0.07},

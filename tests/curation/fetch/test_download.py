@@ -16,6 +16,7 @@ from curation.fetch import download as module
 from curation.fetch.download import download
 from curation.fetch.location import SILENT_S, file_system
 
+pytestmark = pytest.mark.quick
 FILM = bytes(range(256)) * 40
 Act = Callable[["Server"], None]
 

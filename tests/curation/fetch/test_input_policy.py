@@ -15,6 +15,8 @@ from curation.fetch.archives import Archive, Archives
 from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy, _guarded_client, enforce, from_environment
 from curation.fetch.local_file import fetched
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture
 def films(tmp_path: Path) -> Path:

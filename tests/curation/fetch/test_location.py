@@ -8,6 +8,7 @@ import pytest
 
 from curation.fetch.location import file_system, local_path, local_uri, on_disk
 
+pytestmark = pytest.mark.quick
 ODD = [b"/films/caf\xe9.mp4", b"/films/100%/\xff%FF.mp4", b"/films/\xe2\x82.mp4"]
 PLAIN = ["/films/a.mp4", "/films/100%.mp4", "/films/caf%E9.mp4", "/films/é ü.mp4", "/films/a::b.mp4", "/a:/b"]
 

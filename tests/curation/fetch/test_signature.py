@@ -9,6 +9,7 @@ import pytest
 
 from curation.fetch.signature import HEAD_BYTES, is_film
 
+pytestmark = pytest.mark.quick
 MPEG_4 = ("mp4", "mov", "matroska", "avi", "nut")
 MPEG_2 = ("mpegts", "vob", "mpeg2video", "mxf")
 CODECS = (

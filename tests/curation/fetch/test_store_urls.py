@@ -8,6 +8,7 @@ from fsspec.config import conf
 from curation.fetch.input_policy import Forbidden, InputPolicy
 from curation.fetch.store_urls import ALIAS_PATTERN, BUCKET_PATTERN, canonical, default_account, spellings
 
+pytestmark = pytest.mark.quick
 LONG = "abfss://box@acct.dfs.core.windows.net"
 SAME = [
     ("s3://box", "s3a://box"),

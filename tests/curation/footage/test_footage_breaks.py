@@ -78,6 +78,7 @@ PARTS = st.builds(
 )
 
 
+@pytest.mark.long
 @given(st.lists(PARTS, min_size=1, max_size=4), st.sampled_from([0, 2]), st.sampled_from(MODES))
 def test_gaps_and_changes_anywhere_give_true_clips(
     tmp_path_factory: pytest.TempPathFactory, parts: list[Part], bframes: int, mode: str

@@ -52,7 +52,10 @@ def test_a_downmix_stays_within_full_scale(tmp_path, layout, codec):
     assert np.abs(clip_audio(bytes(clip.data)).values).max() < 1
 
 
-@pytest.mark.parametrize("inverted", ["stereo|c0=c0|c1=-1*c0", "stereo|c0=-0.8*c0|c1=c0", "5.1|FL=c0|FR=-1*c0"])
+@pytest.mark.parametrize(
+    "inverted",
+    ["stereo|c0=c0|c1=-1*c0", "stereo|c0=-0.8*c0|c1=c0", pytest.param("5.1|FL=c0|FR=-1*c0", marks=pytest.mark.long)],
+)
 def test_opposite_polarity_does_not_hide_speech(tmp_path, inverted):
     detector = load(choose("off", {"speech": {"implementation": "silero_vad"}})["speech"])
     found = []

@@ -36,7 +36,9 @@ def closeness(clips: list[FinishedClip], originals: list[np.ndarray]) -> float:
         ("tff", "a.mp4", _X264, "cascade"),
         ("bff", "a.mp4", _X264, "cascade"),
         ("bff", "a.mp4", f"{_X264} -b_strategy 0", "paper"),
-        ("tff", "a.webm", "-c:v libvpx-vp9 -deadline realtime -b:v 0 -crf 10", "cascade"),
+        pytest.param(
+            "tff", "a.webm", "-c:v libvpx-vp9 -deadline realtime -b:v 0 -crf 10", "cascade", marks=pytest.mark.long
+        ),
         ("bff", "a.mkv", f"{_X264} -field_order tt", "cascade"),
     ],
 )

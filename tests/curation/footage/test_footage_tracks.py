@@ -92,10 +92,10 @@ def test_another_programs_audio_is_not_taken(tmp_path, programs, expected, said)
 @pytest.mark.parametrize(
     ("name", "options"),
     [
-        ("a.ts", f"{X264} -c:a aac"),
+        pytest.param("a.ts", f"{X264} -c:a aac", marks=pytest.mark.long),
         ("a.ts", "-c:v mpeg2video -bf 2 -c:a mp2"),
         ("a.vob", "-c:v mpeg2video -bf 2 -c:a ac3"),
-        ("a.flv", f"{X264} -c:a libmp3lame"),
+        pytest.param("a.flv", f"{X264} -c:a libmp3lame", marks=pytest.mark.long),
         ("a.mkv", f"{X264} -c:a aac"),
     ],
 )

@@ -9,6 +9,7 @@ from curation.scorers.overlays.bars import Box
 from tests.curation.scorers.test_overlays import FRAME, findings, is_kept, write
 from tests.curation.scorers.test_quality import SHOTS, luma
 
+pytestmark = pytest.mark.quick
 STILL = luma(*SHOTS[1])[[0] * 4]
 
 

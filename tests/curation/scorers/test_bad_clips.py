@@ -41,6 +41,7 @@ from tests.chat_server import MODEL, ChatServer, serving
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_siglip, tiny_video_blip, tiny_vlm
 from tests.curation.scorers.test_faces import with_two_faces
 from tests.media import film_frames
+from tests.sweeps import with_long
 
 FRAMES = 20  # at 25 fps: three at 2 fps
 SERVERS = ExitStack()
@@ -232,7 +233,16 @@ def test_every_model_of_the_registry_is_here() -> None:
     assert STAGES.keys() == EVERY.keys()
 
 
-@pytest.mark.parametrize("loads", STAGES)
+@pytest.mark.parametrize(
+    "loads",
+    with_long(
+        STAGES,
+        "curation.scorers.text.text_area:CraftTextArea",
+        "curation.scorers.learned_flow.rife:RifeMotion",
+        "curation.scorers.embedding.conse:ConseSimilarity",
+        "curation.scorers.captions.local:LocalCaptioner",
+    ),
+)
 def test_what_a_model_cannot_take_is_an_error_and_never_a_number(
     loads: str, odd_clips: list[FinishedClip], stage_of: Callable[[str], Stage]
 ) -> None:
@@ -251,7 +261,14 @@ def test_what_a_model_cannot_take_is_an_error_and_never_a_number(
             assert all(math.isfinite(number) for number in numbers if isinstance(number, float)), column
 
 
-@pytest.mark.parametrize("loads", [name for name, each in EVERY.items() if each.gpu and each.role != "aesthetic"])
+@pytest.mark.parametrize(
+    "loads",
+    with_long(
+        [name for name, each in EVERY.items() if each.gpu and each.role != "aesthetic"],
+        "curation.scorers.learned_flow.rife:RifeMotion",
+        "curation.scorers.captions.local:LocalCaptioner",
+    ),
+)
 def test_out_of_gpu_memory_halves_the_batch_says_so_and_changes_no_score(
     loads: str,
     shot: list[np.ndarray],

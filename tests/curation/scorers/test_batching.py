@@ -8,6 +8,8 @@ import torch
 
 from curation.scoring.batching import Batches
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize("size", [1, 3, 7, 100])
 def test_results_are_in_order_for_any_batch_size(size: int) -> None:

@@ -17,6 +17,8 @@ from curation.scoring.scorer import STAGES, ClipInput, Context, Scorer
 from curation.source import SourceSettings, SourceStage
 from tests.media import Shot, make_film
 
+pytestmark = pytest.mark.quick
+
 
 def test_the_list_has_every_scorer_by_stage_and_after_its_inputs():
     listed = pkgutil.iter_modules(curation.scorers.__path__, "curation.scorers.")

@@ -5,6 +5,8 @@ import pytest
 
 from curation.scorers.concepts.calibration import Phrases
 
+pytestmark = pytest.mark.quick
+
 
 def test_only_a_phrase_that_is_close_to_the_everyday_ones_gets_a_longer_direction():
     distances = {"a photo of a thing": 0.1, "a photo of a being": 0.95, "a photo of a puffin": 2.0}

@@ -15,6 +15,8 @@ from curation.scorers.motion.learning import train
 from curation.weights import perceptron
 from tests.media import film, film_frames, small_bikes
 
+pytestmark = pytest.mark.quick
+
 
 def test_the_packaged_network_names_composed_moves() -> None:
     shots = [frame[None] for frame in grey_frames(film_frames("bikes.mp4", 5, step=50), 192)]

@@ -4,6 +4,7 @@ import pytest
 
 from curation.scorers.captions.caption_flaws import flaw, worst
 
+pytestmark = pytest.mark.quick
 GOOD = (
     "A video game runs on an old television.",
     "The image of a saint hangs above the door.",

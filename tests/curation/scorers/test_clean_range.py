@@ -14,6 +14,7 @@ from curation.video.repeats import stutter
 from tests.curation.scorers.test_overlays import write
 from tests.curation.scorers.test_quality import SHOTS, luma
 
+pytestmark = pytest.mark.quick
 FRAME, SUBTITLE, TITLE = Box(0, 0, 512, 288), Box(100, 230, 400, 288), Box(60, 100, 450, 180)
 ABOVE, LOGO = Box(0, 0, 512, 230), Box(440, 0, 512, 26)
 TEN_SECONDS = Timeline(np.arange(0, 100, 5), np.arange(101) / 10, min_s=2)

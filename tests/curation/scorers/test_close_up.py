@@ -9,6 +9,7 @@ from curation.source import SourceSettings, SourceStage
 from tests.curation.scorers.drawn_text import with_text
 from tests.media import film_frames
 
+pytestmark = pytest.mark.quick
 WIDTH, HEIGHT, BAR_PX = 576, 324, 350
 
 

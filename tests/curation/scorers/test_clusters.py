@@ -5,6 +5,8 @@ import pytest
 
 from curation.scorers.duplicates.clusters import assign, nearest, train
 
+pytestmark = pytest.mark.quick
+
 
 def blobs(groups: int, each: int) -> np.ndarray:
     """Unit vectors; row k belongs to group k % groups."""

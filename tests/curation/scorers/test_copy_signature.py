@@ -8,6 +8,7 @@ from curation.scorers.duplicates import neighbours
 from curation.scorers.duplicates.signature import CERTAIN, KEY_SIZE, SIMILAR_KEY, signature, similarity
 from tests.media import film_frames
 
+pytestmark = pytest.mark.quick
 FRAMES, RATE_FPS = 60, 25
 
 

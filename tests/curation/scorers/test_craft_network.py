@@ -17,6 +17,8 @@ from curation.weights.unfilled import Unfilled
 from tests.curation.scorers.drawn_text import with_text
 from tests.media import film_frames
 
+pytestmark = pytest.mark.quick
+
 
 def test_the_maps_are_those_of_the_torch_module() -> None:
     ensure_torchvision()

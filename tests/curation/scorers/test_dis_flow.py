@@ -8,6 +8,8 @@ from curation.scorers.motion.dis_flow import DisMotion
 from tests.curation.scorers.camera_moves import camera_move, shifts, times
 from tests.media import film_frames
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize("speed_px", [0, 1, 4, 15, 30, 50])
 def test_a_pan_is_measured_within_a_tenth(speed_px):

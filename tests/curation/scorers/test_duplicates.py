@@ -10,6 +10,8 @@ from curation.scorers.duplicates import groups as duplicates
 from curation.scorers.duplicates.groups import Neighbour, near_duplicates
 from tests.examples import examples
 
+pytestmark = pytest.mark.quick
+
 
 def test_the_longer_clip_is_kept_and_ties_go_by_id() -> None:
     vectors = np.eye(3, dtype=np.float32)[[0, 0, 1, 0]]

@@ -12,6 +12,8 @@ from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import check, choose, load
 from tests.media.packaged import rgb
 
+pytestmark = pytest.mark.quick
+
 
 class TwoFaces:
     """In place of OpenCV's detector: one of a quarter of the image's sides, and a larger one half outside it."""

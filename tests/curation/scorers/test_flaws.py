@@ -10,6 +10,7 @@ from curation.errors import CannotScore
 from tests.curation.scorers.camera_moves import camera_move, shifts
 from tests.media import film_frames
 
+pytestmark = pytest.mark.quick
 WHOLE = Crop(0.0, 0.0, 1.0, 1.0)
 
 

@@ -15,6 +15,8 @@ from curation.scorers.overlays.overlays import is_on_black
 from tests.curation.scorers.test_overlays import FRAME, findings, is_kept, write
 from tests.curation.scorers.test_quality import SHOTS, luma, warped
 
+pytestmark = pytest.mark.quick
+
 
 def with_inset(box, *, is_round, moves=True):
     frames, other = luma(*SHOTS[0]).copy(), luma(*SHOTS[1])[0]

@@ -65,6 +65,7 @@ def test_clips_of_a_batch_do_not_touch_each_other(rife: RifeMotion, still: np.nd
         rife.score(*bad)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("tall", [False, True])
 def test_int8_scores_can_be_mixed_with_float32_ones(rife: RifeMotion, still: np.ndarray, tall: bool) -> None:
     pans = [camera_move(still, shifts([(0, 0), (speed, 0)])) for speed in (0, 1, 5, 30)]

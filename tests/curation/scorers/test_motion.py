@@ -10,6 +10,8 @@ from curation.scorers.motion.coarse_flow import CoarseMotion, farneback, reduce_
 from tests.curation.scorers.camera_moves import camera_move, shifts, times
 from tests.media import film_frames
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture(scope="module")
 def still() -> np.ndarray:

@@ -8,6 +8,8 @@ from curation.errors import CannotScore
 from curation.scorers.niqe.measure import LiveNiqe, NiqeQuality
 from tests.media import film_frames
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture(scope="module")
 def frame() -> np.ndarray:

@@ -11,6 +11,8 @@ from curation.scorers.nsfw import OpenNsfw, _Classifier
 from tests.curation import tiny_vlm
 from tests.media import film_frames
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture(scope="module")
 def model() -> OpenNsfw:

@@ -3,9 +3,12 @@
 import subprocess
 import sys
 
+import pytest
+
 from curation.scoring.openvino_cpu import compiled_file, openvino
 from curation.weights.packaged import PP_OCR_DETECTOR
 
+pytestmark = pytest.mark.quick
 PROGRAM = """
 import signal
 from curation.scoring.openvino_cpu import compiled, openvino

@@ -29,6 +29,7 @@ from curation.source import SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
 from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 from tests.media.packaged import film, rgb
+from tests.sweeps import with_long
 
 FRAME = Box(0, 0, 512, 288)
 EVEN = np.ones((288, 512), np.float32)
@@ -57,7 +58,7 @@ def write(frames: np.ndarray, text: str, x: int, y: int, size: float = 0.6) -> N
         cv2.putText(frame, text, (x, y), cv2.FONT_HERSHEY_SIMPLEX, size, (level,) * 3, thickness, cv2.LINE_AA)
 
 
-@pytest.mark.parametrize("shot", SHOTS)
+@pytest.mark.parametrize("shot", with_long(SHOTS, SHOTS[0]))
 def test_clean_footage_is_not_cropped(shot: tuple[str, int]) -> None:
     assert inside_bars(luma(*shot)) == clean(luma(*shot)) == FRAME
     assert is_kept(findings(luma(*shot)))
@@ -366,6 +367,7 @@ def test_text_area_is_also_measured_outside_the_mask_of_each_frame() -> None:
     assert clip.row["text_area_masked"] == [pytest.approx(0.07, abs=0.025), 0, 0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pixels", ["yuv420p", "yuv420p10le"])
 def test_a_source_and_its_stored_clips_get_the_rectangle_and_the_rate(tmp_path: Path, pixels: str) -> None:
     flaws = "trim=start_frame=76:end_frame=137,setpts=PTS-STARTPTS,drawbox=590:10:30:24:white:4,pad=640:360:0:44,fps=30"

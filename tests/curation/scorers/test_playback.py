@@ -88,6 +88,7 @@ def test_a_scene_that_comes_to_rest_before_a_fixed_camera_is_no_freeze_frame():
     assert time_flaws(noisy.clip(0, 255).round().astype(np.uint8), FPS).flawed == []
 
 
+@pytest.mark.long
 def test_a_job_trims_a_freeze_frame_and_drops_a_short_boomerang(tmp_path):
     frames = luma("bigbuckbunny.mp4", 30, 1), luma("bigbuckbunny.mp4", 80, 1), luma("bikes.mp4", 137, 1)
     videos = {

@@ -14,6 +14,7 @@ from curation.scorers.quality.scorer import Quality
 from curation.weights.versions import full_version
 from tests.media.packaged import rgb
 
+pytestmark = pytest.mark.quick
 RULES = presets.read("clean")["rules"]
 SHOTS = [("bikes.mp4", 137), ("bigbuckbunny.mp4", 30)]
 

@@ -38,6 +38,7 @@ def vectors(clip: ClipSimilarity) -> np.ndarray:
     return clip_vectors(clip.embed_images(shown)[:, None])
 
 
+@pytest.mark.long
 def test_a_sentence_is_nearest_to_the_shot_that_it_tells_of(clip: ClipSimilarity, vectors: np.ndarray) -> None:
     likeness = caption_similarity(vectors[:5], clip.embed_texts(SHOWN))
     assert likeness.argmax(axis=1).tolist() == [0, 1, 2, 3, 4]
@@ -51,6 +52,7 @@ def test_a_copy_of_a_shot_is_a_near_duplicate_and_another_shot_is_not(vectors: n
     assert found[-1].of == "a"
 
 
+@pytest.mark.long
 def test_int8_embeddings_can_be_mixed_with_float32_ones_and_do_not_depend_on_the_batch(clip: ClipSimilarity) -> None:
     frames = list(film_frames("bikes.mp4", 7, step=10))
     found = clip.embed_images(frames)
@@ -58,6 +60,7 @@ def test_int8_embeddings_can_be_mixed_with_float32_ones_and_do_not_depend_on_the
     assert np.abs(clip.embed_images(frames[3:4]) - found[3]).max() < 1e-5
 
 
+@pytest.mark.long
 def test_the_text_tower_alone_embeds_as_the_whole_does(clip: ClipSimilarity) -> None:
     texts = [
         "A dog runs on a beach.",

@@ -13,6 +13,8 @@ from curation.scorers.quality import _measures as quality
 from curation.video import luma as _luma
 from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 
+pytestmark = pytest.mark.quick
+
 
 def as_stored(frame: av.VideoFrame) -> SimpleNamespace:
     return SimpleNamespace(width=frame.width, height=frame.height, rotation=0, flipped=False)

@@ -13,6 +13,8 @@ from tests.curation import tiny_siglip
 from tests.large_models import pull
 from tests.media import film_frames
 
+pytestmark = pytest.mark.quick
+
 
 def siglip(**how):
     return choose("off", {"similarity": {"implementation": "siglip2_b16", **how}})["similarity"]

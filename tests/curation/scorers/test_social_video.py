@@ -20,6 +20,7 @@ from tests.curation.scorers.test_overlays import FRAME, _search, write
 from tests.curation.scorers.test_quality import SHOTS, luma, warped
 from tests.media.packaged import film
 
+pytestmark = pytest.mark.quick
 INSIDE = Box(0, 150, 288, 380)
 TIMELINE = Timeline(np.arange(0, 50, 12), np.arange(51) / 25)
 WORD = Box(195, 215, 320, 242)

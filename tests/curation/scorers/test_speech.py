@@ -87,6 +87,7 @@ def level_at_splits(path, clips):
     return max(np.abs(samples[at - 800 : at + 800]).max() for at in splits)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["a.mp4", "starts_late.ts"])
 def test_long_shots_are_split_in_pauses(tmp_path, name):
     audio, lengths = speech(*SENTENCES, *SENTENCES[:2], pause_s=0.3), {"min_s": 2.0, "max_s": 6.0}

@@ -13,7 +13,7 @@ from curation.scorers.text.watermark import watermark_ratio
 from tests.curation.scorers.camera_moves import camera_move, shifts
 from tests.media import film_frames
 
-pytestmark = pytest.mark.usefixtures("each_frame_once")
+pytestmark = [pytest.mark.quick, pytest.mark.usefixtures("each_frame_once")]
 
 
 @pytest.fixture(scope="module")

@@ -13,6 +13,7 @@ from curation.video.probe import probe
 from tests.curation.clips.clip_proof import span
 from tests.media import Shot, film, make_film
 
+pytestmark = pytest.mark.quick
 SIZE = (130, 74)
 
 

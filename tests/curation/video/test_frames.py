@@ -14,6 +14,7 @@ from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from tests.media import Join, Shot, film, make_film
 
+pytestmark = pytest.mark.quick
 SHOTS = (Shot("bikes.1", 40), Shot("bunny", 40))
 
 

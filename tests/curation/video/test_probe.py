@@ -46,7 +46,7 @@ def made(tmp_path: Path, name: str = "film.mp4", **encoding: object) -> Labels:
         ("e.avi", {"codec": "mpeg4", "bframes": 2}),
         ("f.ts", {"start_s": 2.0}),
         ("g.mp4", {"vfr": True}),
-        ("h.mp4", {"codec": "libx265", "ten_bit": True}),
+        pytest.param("h.mp4", {"codec": "libx265", "ten_bit": True}, marks=pytest.mark.long),
     ],
 )
 def test_frame_times_are_those_that_were_encoded(tmp_path: Path, name: str, encoding: dict[str, object]) -> None:
@@ -145,7 +145,9 @@ def test_an_encrypted_film_is_refused(tmp_path: Path) -> None:
     assert failure.value.reason == "encrypted"
 
 
-@pytest.mark.parametrize(("codec", "suffix"), [("libx264", "h264"), ("libx265", "hevc")])
+@pytest.mark.parametrize(
+    ("codec", "suffix"), [("libx264", "h264"), pytest.param("libx265", "hevc", marks=pytest.mark.long)]
+)
 def test_a_raw_stream_is_told_from_an_empty_film(tmp_path: Path, codec: str, suffix: str) -> None:
     film = made(tmp_path, codec=codec).path
     raw = tmp_path / f"film.{suffix}"

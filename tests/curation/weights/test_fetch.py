@@ -26,6 +26,8 @@ from model.evaluation import i3d
 from pipelines.spec import parse_spec
 from pipelines.spec.former_models import with_former_models
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture(autouse=True)
 def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:

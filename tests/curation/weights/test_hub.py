@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.quick
 REPO = "Qwen/Qwen2.5-1.5B-Instruct"
 COMMIT = "c0ffee" + "0" * 34
 FILES = {

@@ -1,8 +1,11 @@
 """The model card describes the files that are in the package."""
 
+import pytest
+
 from curation.weights.packaged import file_sha256
 from tests.references import ROOT
 
+pytestmark = pytest.mark.quick
 CARD = (ROOT / "docs/reference/model-card.md").read_text()
 
 

@@ -19,6 +19,7 @@ from curation.weights.registry import check, choose, formerly, load, name_of
 from curation.weights.remote import HubWeights, UrlWeights
 from pipelines.commands.models import models
 
+pytestmark = pytest.mark.quick
 _HUB = "huggingface_hub.constants.HF_HUB_CACHE"
 
 

@@ -9,6 +9,8 @@ import torch
 
 from curation.weights.torch_file import read_arrays
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture
 def file(tmp_path: Path) -> Path:

@@ -12,6 +12,7 @@ import pytest
 from curation.weights import training_videos
 from curation.weights.training_videos import LISTS, file_url, find_files, may_train_on
 
+pytestmark = pytest.mark.quick
 PAGE = "https://github.com/owner/name/blob"
 
 

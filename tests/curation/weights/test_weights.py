@@ -9,6 +9,8 @@ import pytest
 from curation.weights import packaged as weights
 from curation.weights.packaged import CRAFT, PP_OCR_DETECTOR, PackagedWeights, WeightsUnavailable
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize("packaged", [CRAFT, PP_OCR_DETECTOR], ids=lambda w: w.distribution)
 def test_packaged_file_is_there_and_is_the_expected_one(packaged: PackagedWeights) -> None:

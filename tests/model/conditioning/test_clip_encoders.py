@@ -13,6 +13,7 @@ from model.conditioning.resize import clip_pixels, resize_antialiased
 from model.conditioning.text import OpenClipTextEncoder, TransformersTextEncoder, tokenize, warn_of_cut_prompts
 from tests.model.conditioning.images import smooth_image
 
+pytestmark = pytest.mark.quick
 OPEN_CLIP = {
     "embed_dim": 24,
     "vision_cfg": {"image_size": 64, "layers": 2, "width": 32, "head_width": 16, "patch_size": 16},

@@ -6,6 +6,8 @@ from torch import Tensor
 
 from model.conditioning import Conditioning, ConditioningError, drop
 
+pytestmark = pytest.mark.quick
+
 
 def record(**changes: Tensor) -> Conditioning:
     parts = {

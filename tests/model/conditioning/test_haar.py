@@ -11,6 +11,8 @@ from model.video_io import film_frames
 from tests.examples import examples
 from tests.media import film
 
+pytestmark = pytest.mark.quick
+
 
 @examples(15)
 @given(st.integers(1, 3), st.integers(1, 4), st.integers(1, 4), st.integers(0, 99))

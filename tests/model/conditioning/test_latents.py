@@ -6,6 +6,8 @@ import torch
 from model.conditioning.latents import KLAutoencoder, decode_video, encode_condition, encode_video
 from tests.model.conditioning.images import smooth_image
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture(scope="module")
 def kl_autoencoders() -> dict[str, KLAutoencoder]:

@@ -10,6 +10,8 @@ from hypothesis import strategies as st
 from model.conditioning.motion import DEFAULT, MotionBuckets
 from model.conditioning.vector import vector_ids
 
+pytestmark = pytest.mark.quick
+
 
 def test_frame_rate_is_given_as_fps_minus_one():
     ids = vector_ids(2, fps=7, motion_bucket=127, augmentation=0.02)

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from model.commands.train import train as command
@@ -11,6 +12,7 @@ from model.training.stage_data.samples import stage_data
 from tests.model.training.training_configs import small_run, written
 from tests.model.training.training_shards import clip, write_shard
 
+pytestmark = pytest.mark.quick
 PAPER = {"spatial": 0.5, "temporal": 0.25, "merged": 0.25}
 
 

@@ -18,6 +18,8 @@ from tests.damage import DAMAGE, ENDS, Damage, bounded, damaged
 from tests.examples import examples
 from tests.model.training.training_shards import clip, moving_square, write_shard
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture(scope="module")
 def shard(tmp_path_factory: pytest.TempPathFactory) -> Path:

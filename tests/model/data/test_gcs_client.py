@@ -8,6 +8,8 @@ import pytest
 
 from curation.dataset.storage import Storage
 
+pytestmark = pytest.mark.quick
+
 # At Google's endpoint, but not at an emulator's, the default client asks for a bucket's layout over gRPC. This makes it
 # ask at the emulator too, and ends the process where it would open the channel.
 TRAINER = """

@@ -21,7 +21,7 @@ from model.data.transfer import SharedSlots
 from tests.model.data.small_dataset import small_dataset
 
 
-@pytest.mark.parametrize(("world", "workers"), [(1, 0), (2, 0), (2, 1), (4, 0)])
+@pytest.mark.parametrize(("world", "workers"), [(1, 0), (2, 0), pytest.param(2, 1, marks=pytest.mark.long), (4, 0)])
 def test_samples_are_the_same_on_any_ranks_and_workers_and_after_a_resume(
     shards: Path, world: int, workers: int
 ) -> None:

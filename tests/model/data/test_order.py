@@ -11,6 +11,8 @@ from model.data.order import BatchPlan, EpochOrder, micro_batches
 from model.data.randomness import Purpose, Streams
 from tests.examples import examples
 
+pytestmark = pytest.mark.quick
+
 
 @examples(40)
 @given(st.lists(st.integers(1, 9), min_size=1, max_size=12), st.integers(1, 5), st.integers(0, 2**31))

@@ -20,6 +20,8 @@ from tests.model.training.training_configs import small_run
 from tests.pipelines.export.test_versions import exported
 from tests.synthetic import make_dataset
 
+pytestmark = pytest.mark.quick
+
 
 class Mount:
     """Fails the requests for files below a folder, from the one with number `fails_at` on, `failures` times."""

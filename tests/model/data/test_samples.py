@@ -29,6 +29,8 @@ from tests.media import Shot, make_film
 from tests.model.data.small_dataset import small_dataset
 from tests.model.training.training_shards import clip, encode, moving_square, write_shard
 
+pytestmark = pytest.mark.quick
+
 
 def test_decoded_frames_are_those_at_the_chosen_times() -> None:
     pictures = np.stack([np.full((32, 48, 3), 10 * i, np.uint8) for i in range(20)])

@@ -10,6 +10,7 @@ import pytest
 from curation.video.color import shown_frames
 from model.data.decode import check_clip, fit, pick_near_keyframe, read_clip
 
+pytestmark = pytest.mark.quick
 SIZE = (64, 96)
 ENCODINGS = {
     "open GOP": "libx264 -x264-params open-gop=1:keyint=12:bframes=3:b-adapt=0",

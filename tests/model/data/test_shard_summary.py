@@ -71,6 +71,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return many_shards(tmp_path)
 
 
+@pytest.mark.long
 def test_order_and_fingerprint_are_those_of_earlier_checkpoints(folder: Path) -> None:
     before = opened(folder)
     assert (described(before), before.fingerprint) == RECORDED

@@ -22,6 +22,8 @@ from model.data.table import SampleTable
 from tests.model.data.small_dataset import small_dataset
 from tests.model.training.training_shards import clip, write_shard
 
+pytestmark = pytest.mark.quick
+
 
 def test_shards_are_read_through_fsspec_by_range(shards: Path) -> None:
     memory = fsspec.filesystem("memory")

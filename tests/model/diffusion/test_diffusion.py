@@ -22,6 +22,7 @@ from model.diffusion import (
     weighting,
 )
 
+pytestmark = pytest.mark.quick
 SIGMAS = torch.tensor([0.002, 0.05, 0.3, 1.0, 2.7, 40.0, 700.0], dtype=torch.float64)
 
 

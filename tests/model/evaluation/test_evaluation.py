@@ -48,6 +48,7 @@ def videos(folder: Path, seeds: range, *, frames: int = 10, rate: int = 12) -> P
     return folder
 
 
+@pytest.mark.long
 def test_the_distance_of_black_and_white_videos_is_the_published_one(i3d: I3D) -> None:
     """151.39244 by the TensorFlow code, for sets of equal videos of 30 frames: the squared distance of two features."""
     with torch.inference_mode():

@@ -24,6 +24,7 @@ from tests.model.evaluation.study_command import run
 from tests.model.training.training_shards import encode, moving_square
 
 
+@pytest.mark.long
 def test_a_rating_is_that_of_the_published_formula() -> None:
     one = ratings([(0, 1)], 2)
     assert [each.elo for each in one] == [1000.5, 999.5]

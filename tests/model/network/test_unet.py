@@ -125,6 +125,7 @@ def test_saved_tensors_are_counted_once_and_weights_not_at_all():
     assert count_activations(lambda: layer(x) + layer(x), layer.parameters()).kept == 8 * 16 * 4
 
 
+@pytest.mark.long
 def test_a_published_clip_trains_within_nine_gib_of_activations():
     needed = training_activations(UNetConfig.svd(), frames=14, height=72, width=128)
     assert needed.largest_recompute > 2**30

@@ -14,6 +14,8 @@ from tests.model.network.random_unets import MEDIUM, TINY, inputs, randomised, r
 if TYPE_CHECKING:
     from diffusers import UNetSpatioTemporalConditionModel
 
+pytestmark = pytest.mark.quick
+
 
 def diffusers_twin(unet: VideoUNet) -> UNetSpatioTemporalConditionModel:
     from diffusers import UNetSpatioTemporalConditionModel

@@ -13,6 +13,8 @@ from model.training.run_file.config_file import ConfigError, field_docs, load_co
 from model.training.run_file.presets import PRESETS, preset, tiny_variant
 from tests.model.training.training_configs import small_run
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize(
     ("name", "size", "steps", "batch", "rate", "p_mean", "p_std"),

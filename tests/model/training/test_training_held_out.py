@@ -86,6 +86,7 @@ def test_a_run_that_measures_nothing_and_drops_a_step_when_stopped_ends_on_the_s
     assert held_out(tmp_path) == [{}] * 3
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ranks")
 def test_the_loss_is_the_same_on_two_ranks_with_three_clips(tmp_path, export, measured):
     processes = start(written(tmp_path, config_of(tmp_path, export)), 2, tmp_path / "log")

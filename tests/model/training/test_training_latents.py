@@ -167,7 +167,9 @@ def test_repeating_precompute_encodes_only_what_changed_and_ends_as_a_new_folder
         precompute(config, None, str(export / "train"))
 
 
-@pytest.mark.parametrize("has_hash", [True, False], ids=["with a hash", "of an earlier release"])
+@pytest.mark.parametrize(
+    "has_hash", [pytest.param(True, marks=pytest.mark.long), False], ids=["with a hash", "of an earlier release"]
+)
 def test_latents_of_an_autoencoder_of_the_same_kind_and_shape_are_refused(tmp_path: Path, has_hash: bool) -> None:
     ours, other = _kl_autoencoder(), _kl_autoencoder()
     ends = torch.randint(255, (2, 16, 16, 3), dtype=torch.uint8)

@@ -93,6 +93,7 @@ def test_a_run_stopped_and_killed_ends_on_the_same_bits_whatever_the_number_of_r
     assert (output / batches).read_text() == (one_rank / batches).read_text()
 
 
+@pytest.mark.long
 def test_muon_resumes_on_another_number_of_ranks(tmp_path: Path, several_shards: Path) -> None:
     for name, ranks, steps in [("whole", 1, 3), ("resumed", 2, 2), ("resumed", 1, 3)]:
         options = {"steps": steps, "every": 100, "more": "optimizer: muon"}
@@ -117,7 +118,6 @@ def test_replicas_of_shards_train_alike(tmp_path: Path, several_shards: Path, on
         assert ours["grad_norm"] == pytest.approx(theirs["grad_norm"], rel=2e-2)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("replicate", [1, 2])
 def test_one_exchange_a_step_trains_alike(tmp_path: Path, several_shards: Path, one_rank: Path, replicate: int) -> None:
     """Weights stay gathered and gradients stay local until the last of a rank's two micro-steps."""

@@ -67,7 +67,9 @@ def test_nothing_of_a_stage_is_in_memory_when_the_next_one_begins(
     assert before
 
 
-@pytest.mark.parametrize(("name", "task"), [("interpolation", Interpolation), ("multi-view", Orbit)])
+@pytest.mark.parametrize(
+    ("name", "task"), [pytest.param("interpolation", Interpolation, marks=pytest.mark.long), ("multi-view", Orbit)]
+)
 def test_other_tasks_train_and_sample(tmp_path: Path, shards: Path, name: str, task: Any) -> None:
     model = VideoModel.load(run(small_run(tmp_path / "run", shards, f"preset: {name}, frames: 4, {FEW}")))
     image = torch.zeros(1, 3, 32, 32)

@@ -138,7 +138,7 @@ def test_an_update_that_would_train_on_held_out_videos_is_refused(root, tmp_path
     assert holds(root) == [version]
 
 
-@pytest.mark.parametrize("is_subset", [False, True])
+@pytest.mark.parametrize("is_subset", [pytest.param(False, marks=pytest.mark.long), True])
 def test_a_running_trainer_continues_without_removed_clips(root, tmp_path, monkeypatch, caplog, is_subset):
     decide(str(root), BEST, "best")
     config = config_of(root, tmp_path / "run", 6, only=f"{root}/decisions/best.parquet" if is_subset else "")

@@ -9,6 +9,8 @@ import pytest
 
 from pipelines.ablation import page, study
 
+pytestmark = pytest.mark.quick
+
 
 def test_the_score_of_a_trial_that_diverged_is_null(tmp_path):
     score, comparison = next(iter(study.SCORES)), study.Comparison("c", False, {"a": "a", "b": "b"}, {})

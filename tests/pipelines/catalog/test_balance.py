@@ -110,7 +110,7 @@ def test_a_wrong_rule_names_its_key(tmp_path, rules, said):
         clipmill.open(make_dataset(tmp_path, clips=4, media=False)).filter(rules)
 
 
-@pytest.mark.parametrize("budget", ["25%", "2 min"])
+@pytest.mark.parametrize("budget", [pytest.param("25%", marks=pytest.mark.long), "2 min"])
 def test_pruning_does_not_change_a_balanced_decision_and_other_budgets_skip_pruned_clips(tmp_path, budget):
     out = topic_dataset(tmp_path / "out")
     rules = {"balance": {"budget": budget, "content": True, "per_source": 5}}
@@ -182,6 +182,7 @@ def test_shards_and_trainer_folders_are_written_per_split(tmp_path):
         clipmill.open(out, "default").split("train")
 
 
+@pytest.mark.long
 def test_hugging_face_reads_the_card_and_its_splits_and_the_card_follows_a_removal(tmp_path):
     import datasets
     from huggingface_hub import DatasetCard

@@ -29,7 +29,7 @@ def drawn(root, others=None, **rule):
 @pytest.mark.parametrize(
     ("rule", "sizes"),
     [
-        ({}, [80, 80, 80]),
+        pytest.param({}, [80, 80, 80], marks=pytest.mark.long),
         ({"budget": 90}, [30, 30, 30]),
         ({"budget": 400}, [160, 160, 80]),  # the others fill what a value lacks
         ({"fractions": {"talk": "60%"}}, [240, 80, 80]),

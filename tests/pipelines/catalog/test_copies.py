@@ -13,6 +13,7 @@ from pipelines.catalog.rows.journal import FOOTAGE, Edits
 from tests.pipelines.catalog.copied import CLIPS, copied_dataset
 from tests.synthetic import make_dataset
 
+pytestmark = pytest.mark.quick
 BEST = {"copies": {"keep": "best"}}
 
 

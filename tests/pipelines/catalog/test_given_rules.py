@@ -7,6 +7,7 @@ import clipmill
 from pipelines.commands.main import main
 from tests.synthetic import make_dataset
 
+pytestmark = pytest.mark.quick
 BASE = {"crop": "auto", "crop_loss": {"max": 0.3}, "width": {"min": 1}, "height": {"min": 1}}
 
 

@@ -68,6 +68,11 @@ def test_a_rule_keeps_exactly_its_ids(clips, rules, kept):
     assert sorted(ids(clipmill.open(clips.path).decision())) == [FIRST + step for step in kept]
 
 
+@pytest.mark.parametrize(
+    "clips",
+    [pytest.param((1000, 8), id="one part"), pytest.param((4, 1), id="many parts", marks=pytest.mark.long)],
+    indirect=True,
+)
 def test_a_saved_rule_and_its_shards_have_every_digit(clips, tmp_path):
     (tmp_path / "rules.yaml").write_text(f"post_id: {{min: {FIRST + 11}}}")
     assert clips.decide(tmp_path / "rules.yaml")["rules"]["post_id"]["resolved"] == {"min": FIRST + 11}

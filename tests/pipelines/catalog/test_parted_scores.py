@@ -101,7 +101,7 @@ def test_many_parts_give_the_decision_and_statistics_of_one(
     assert_same_both_ways(root, lambda path: open_clips(path).decide(rules | manual))
 
 
-@pytest.mark.parametrize("is_outdated", [False, True])
+@pytest.mark.parametrize("is_outdated", [pytest.param(False, marks=pytest.mark.long), True])
 def test_corrections_choices_and_removals_give_the_same_in_parts(tmp_path: Path, is_outdated: bool) -> None:
     ids = awkward_dataset(tmp_path / "whole", 3, media=True)
 
@@ -212,6 +212,7 @@ def test_statistics_read_only_the_files_that_are_new(large: Path) -> None:
     assert read_for_statistics() == {"part-00015.parquet"}
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("sampled")
 def test_reused_statistics_are_those_from_scratch_after_every_change(tmp_path: Path) -> None:
     ids, rules = awkward_dataset(tmp_path, 3, media=True), dict(FIXED)
@@ -304,6 +305,7 @@ def interrupt_an_add(root: Path) -> None:
     pq.write_table(pa.Table.from_pylist([failed], SOURCES), root / "sources/part-live-000001.parquet")
 
 
+@pytest.mark.long
 def test_an_interrupted_add_leaves_a_dataset_large(tmp_path: Path) -> None:
     awkward_dataset(root := tmp_path / "whole", 1)
     interrupt_an_add(root)
@@ -373,6 +375,7 @@ def test_a_score_that_no_part_has_is_an_error(large: Path) -> None:
         open_clips(large).decide({"aesthetic": {"min": 4}})
 
 
+@pytest.mark.long
 def test_an_object_store_gives_the_same(large: Path) -> None:
     store, rules = Dataset(f"memory://{large}"), {name: forms[0] for name, forms in RULES.items()}
     for path in (path for path in large.rglob("*") if path.is_file()):

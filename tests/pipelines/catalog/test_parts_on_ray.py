@@ -21,6 +21,7 @@ from workers.tasks import using
 pytestmark = [pytest.mark.xdist_group("ray"), pytest.mark.usefixtures("ray_cluster")]
 
 
+@pytest.mark.long
 def test_ray_tasks_give_what_one_piece_gives_and_the_driver_reads_no_score(tmp_path: Path) -> None:
     whole, rules = tmp_path / "whole", {name: forms[-1] for name, forms in RULES.items()}
     ids = awkward_dataset(whole, 5, media=True)
@@ -35,6 +36,7 @@ def test_ray_tasks_give_what_one_piece_gives_and_the_driver_reads_no_score(tmp_p
         assert "data:image/jpeg" in Path(write_report(str(parted), "default")).read_text()
 
 
+@pytest.mark.long
 def test_ray_tasks_score_a_concept(tmp_path: Path) -> None:
     root = in_files(topic_job(tmp_path / "topics"), 30)
     clips, dataset = open_clips(root), Dataset(root)

@@ -8,6 +8,8 @@ from curation.dataset import schema
 from curation.decisions.columns import BUILT_IN
 from pipelines.catalog.words.reasons import no_clip_words, reason_words, reasons_words
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize(
     ("reason", "words"),

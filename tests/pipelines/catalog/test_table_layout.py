@@ -4,6 +4,7 @@ from collections import Counter
 
 import numpy as np
 import pyarrow as pa
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -31,6 +32,7 @@ def videos(random, count, clips):
     return Counter({random.bytes(8).hex(): clips for _ in range(count)})
 
 
+@pytest.mark.long
 @examples(15)
 @given(st.lists(st.dictionaries(st.text("abcd", min_size=1, max_size=3), st.integers(1, 9), max_size=9), max_size=6))
 def test_every_video_is_in_one_file_and_a_table_of_few_files_is_sorted(additions):

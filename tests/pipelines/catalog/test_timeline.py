@@ -6,6 +6,7 @@ import pytest
 
 from pipelines.catalog.words.timeline import Totals, short_shots, timeline
 
+pytestmark = pytest.mark.quick
 MIN_S = 2.0
 
 

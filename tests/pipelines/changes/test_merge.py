@@ -140,6 +140,7 @@ def twice(root: Path) -> list[clipmill.Clip]:
     return [clip for clip in clipmill.open(root / "all") if clip.clip_id in ids[0] & ids[1]]
 
 
+@pytest.mark.long
 def test_the_command_counts_a_video_once_finds_copies_across_parts_and_changes_no_table_of_theirs(root: Path) -> None:
     def own_files(number: int) -> dict[str, str]:
         return {name: each for name, each in files(root / f"part-{number}").items() if "dependents/" not in name}
@@ -182,6 +183,7 @@ def test_a_merged_dataset_is_scored_and_exported_like_any_other(root: Path) -> N
     assert "belong to its parts" in run("prune", root / "all", "default", "--yes").output
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("without_reports")
 def test_merging_again_after_the_parts_grew_gives_the_grown_job(contents: list[bytes], tmp_path: Path) -> None:
     put(tmp_path / "videos", contents, [(0, 0), (2, 1)], 2)
@@ -235,6 +237,7 @@ def test_missing_and_unfinished_partitions_are_named(root: Path) -> None:
     assert len(clipmill.open(root / "new")) == len(clipmill.open(root / "part-0"))
 
 
+@pytest.mark.long
 def test_a_partial_merge_is_named_until_it_is_complete(root: Path) -> None:
     def notices() -> list[bool]:
         texts = [run(*command, root / "new").output for command in (["decide", "--preset", "clean"], ["export"])]
@@ -265,6 +268,7 @@ def test_a_copy_that_falls_back_to_the_part_of_the_original_says_so(original: Pa
     assert warning.endswith(f"without its part ../part-1; using {original}/part-1")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("without_reports")
 def test_a_number_of_validation_videos_is_counted_anew_until_the_rule_is_changed(
     contents: list[bytes], tmp_path: Path
@@ -302,6 +306,7 @@ def test_remove_reaches_every_part_and_can_be_killed(root: Path) -> None:
     assert len(clipmill.open(root / "all")) == len(others)
 
 
+@pytest.mark.long
 def test_a_removal_in_one_part_leaves_the_merged_dataset_and_its_shards(root: Path) -> None:
     doomed = twice(root)
     clipmill.open(root / "all").decide({}, "every")
@@ -315,6 +320,7 @@ def test_a_removal_in_one_part_leaves_the_merged_dataset_and_its_shards(root: Pa
     assert len(clipmill.open(root / "part-1")) == 2
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("without_reports")
 def test_parts_on_a_store_are_merged_there_and_copied_from_there(root: Path, s3: Any) -> None:
     for number in range(2):

@@ -113,6 +113,7 @@ def test_edits_sets_and_manual_choices_carry_over_and_both_sides_can_go_on(parts
     assert list(read_decision(whole, "long")["rules"]) == ["height", "by_hand"]
 
 
+@pytest.mark.long
 def test_of_a_video_in_two_parts_the_edits_and_columns_of_both_count(tmp_path: Path) -> None:
     a, b = dataset(tmp_path / "a", 1), dataset(tmp_path / "b", 1, "elsewhere")
     first, second, *_ = ids(a)
@@ -128,6 +129,7 @@ def test_of_a_video_in_two_parts_the_edits_and_columns_of_both_count(tmp_path: P
     assert whole.sources()["status"].to_pylist().count("duplicate") == 2
 
 
+@pytest.mark.long
 def test_different_videos_with_one_path_both_stay(tmp_path: Path) -> None:
     a, b = dataset(tmp_path / "a", 1, "same"), dataset(tmp_path / "b", 2, "same")
     for _ in range(2):
@@ -173,6 +175,7 @@ def test_scores_of_different_models_are_not_mixed_silently(parts: tuple[Dataset,
     assert f"the clips of {b} lack text_area" in merged(parts, "other")[1][0]
 
 
+@pytest.mark.long
 def test_columns_widen_or_are_refused_and_those_of_the_merged_dataset_stay(parts: tuple[Dataset, Dataset]) -> None:
     a, b = parts
     join(a, pa.table({"clip_id": ids(a), "stars": [4] * CLIPS}))
@@ -186,6 +189,7 @@ def test_columns_widen_or_are_refused_and_those_of_the_merged_dataset_stay(parts
         merged(parts)
 
 
+@pytest.mark.long
 def test_a_part_that_has_moved_is_named_and_found_again(parts: tuple[Dataset, Dataset], tmp_path: Path) -> None:
     a, b = parts
     whole, _ = merged(parts)
@@ -219,6 +223,7 @@ def test_an_open_dataset_follows_a_part_that_was_moved_and_merged_again(parts, t
     assert read() == before
 
 
+@pytest.mark.long
 def test_a_locked_part_does_not_hold_up_a_removal(parts: tuple[Dataset, Dataset]) -> None:
     a, _ = parts
     whole, doomed = merged(parts)[0], ids(a)[0]
@@ -229,6 +234,7 @@ def test_a_locked_part_does_not_hold_up_a_removal(parts: tuple[Dataset, Dataset]
     assert doomed not in ids(a)
 
 
+@pytest.mark.long
 def test_at_every_moment_of_a_merge_readers_see_the_old_dataset_or_the_new(
     parts: tuple[Dataset, Dataset], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -118,6 +118,7 @@ def test_no_file_holds_a_removed_video_and_the_other_clips_are_unchanged(out):
     assert json.loads((out / "statistics/default.json").read_text())["funnel"]["unaccounted_s"] == pytest.approx(0)
 
 
+@pytest.mark.long
 def test_curate_adds_it_neither_again_nor_under_another_name_until_its_line_is_deleted(original, tmp_path):
     videos, out = Path(shutil.copytree(original / "videos", tmp_path / "videos")), tmp_path / "out"
     whole = content(curated(videos, out))
@@ -136,6 +137,7 @@ def test_curate_adds_it_neither_again_nor_under_another_name_until_its_line_is_d
     assert content(curated(videos, out)) == whole
 
 
+@pytest.mark.long
 def test_an_archive_member_and_a_video_with_spans_stay_out_and_the_card_loses_their_license(original, tmp_path):
     with zipfile.ZipFile(tmp_path / "all.zip", "w") as archive:
         archive.write(original / "videos/takedown.mp4", "takedown.mp4")
@@ -159,6 +161,7 @@ def test_an_archive_member_and_a_video_with_spans_stay_out_and_the_card_loses_th
     assert files_with(out, needles) == {"removed.jsonl"}
 
 
+@pytest.mark.long
 def test_a_re_encoded_copy_is_named_and_afterwards_is_no_duplicate(original, tmp_path):
     videos, out = tmp_path / "videos", tmp_path / "out"
     videos.mkdir()
@@ -234,7 +237,7 @@ def states_during(out, tmp_path, work):
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("command", ["remove", "prune"])
+@pytest.mark.parametrize("command", [pytest.param("remove", marks=pytest.mark.long), "prune"])
 def test_killed_at_any_step_the_dataset_is_whole_and_the_next_run_finishes(out, tmp_path, command):
     def work(root):
         return clipmill.remove(root, "takedown.mp4") if command == "remove" else clipmill.prune(root, "first")
@@ -253,6 +256,7 @@ def test_killed_at_any_step_the_dataset_is_whole_and_the_next_run_finishes(out, 
         assert result(state) == result(out), state
 
 
+@pytest.mark.long
 def test_curate_finishes_an_interrupted_removal(original, out):
     needles = traces(out)
     killed(lambda: clipmill.remove(out, "takedown.mp4"), out, after=1)
@@ -281,6 +285,7 @@ def test_prune_frees_the_media_of_dropped_clips_and_keeps_their_scores(original,
     assert_whole(out)
 
 
+@pytest.mark.long
 def test_prune_on_a_full_disk_goes_file_by_file_and_spares_undecided_clips(original, tmp_path, monkeypatch):
     monkeypatch.setattr(small_sources, "SMALL", 0)
     videos, out = Path(shutil.copytree(original / "videos", tmp_path / "videos")), tmp_path / "out"
@@ -322,6 +327,7 @@ def test_the_search_index_and_damaged_shards_are_cleared(tmp_path, monkeypatch):
     assert len(clipmill.open(out)) == 9
 
 
+@pytest.mark.long
 def test_remove_and_prune_work_on_an_object_store(out, s3, tmp_path):
     needles = traces(out)
     s3.put(str(out), "films/removal", recursive=True)

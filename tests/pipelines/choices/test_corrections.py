@@ -124,6 +124,7 @@ def ids(clips):
     return [clip.clip_id for clip in clips]
 
 
+@pytest.mark.long
 def test_exports_have_the_frames_that_any_sequence_of_corrections_and_undos_leaves(made, tmp_path_factory):
     class Corrections(RuleBasedStateMachine):
         """The model: by clip id, its first frame and its end in the source, and its columns of pixels."""
@@ -224,6 +225,7 @@ def test_audio_stays_in_sync_through_joins_and_a_trim(out, clips, ids):
     assert beeps_s(mp4) == pytest.approx(np.arange(5, 58, 5) / FPS - 0.3 + 0.045, abs=0.004)
 
 
+@pytest.mark.long
 def test_a_trainers_folder_and_a_thumbnail_show_the_corrected_clip(clips, ids, tmp_path):
     folder = tmp_path / "set"
     clips.decision().export(folder, caption="none", trigger="x")
@@ -238,6 +240,7 @@ def test_a_trainers_folder_and_a_thumbnail_show_the_corrected_clip(clips, ids, t
     assert shown(clip_thumbnail(clips.dataset, second)) == ([37], whole)
 
 
+@pytest.mark.long
 def test_the_second_part_of_a_split_is_a_clip_of_its_own(out, clips, ids):
     clips.decide({"duration_s": {"min": 5}, "validation_split": {"fraction": "50%"}})
     clips.set_captions({ids[0]: "a fox"})
@@ -294,6 +297,7 @@ def test_score_measures_only_what_a_correction_made_stale_on_the_delivered_frame
     assert [clip.first for clip in clips] == pytest.approx([0.128, 20.128, 40.128])
 
 
+@pytest.mark.long
 def test_corrections_survive_added_videos_and_go_with_a_removed_one(out, clips, ids, tmp_path):
     clips.join_clips(ids[0], ids[1])
     second = clips.split_clip(ids[0], 3.1)[1].clip_id
@@ -311,6 +315,7 @@ def test_corrections_survive_added_videos_and_go_with_a_removed_one(out, clips, 
     assert not any(len(clips.dataset.read_table(f"edits/{file.name}")) for file in out.glob("edits/*.parquet"))
 
 
+@pytest.mark.long
 def test_prune_keeps_every_stored_clip_that_a_kept_one_needs(out, clips, ids):
     clips.join_clips(ids[0], ids[1])
     second = clips.split_clip(ids[0], 0.5)[1].clip_id
@@ -382,6 +387,7 @@ def test_a_transcript_has_the_words_of_the_corrected_range_before_it_is_scored_a
     assert clip.speech == pytest.approx(0.8)
 
 
+@pytest.mark.long
 def test_shards_that_exist_are_written_again_and_the_bundled_trainer_draws_the_corrected_frames(out, clips, ids):
     export(str(out), "default", layout="append")
     clips.join_clips(ids[0], ids[1])

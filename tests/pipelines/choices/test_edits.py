@@ -47,6 +47,7 @@ def members(dataset: Dataset) -> dict[str, bytes]:
         return {each.name: tar.extractfile(each).read() for each in tar}
 
 
+@pytest.mark.long
 def test_an_edit_reaches_shards_exports_and_search_and_undo_restores_them(dataset: Dataset, tmp_path: Path) -> None:
     before, stored = members(dataset), originals(dataset)
     first, second = list(stored)[:2]

@@ -53,6 +53,7 @@ def queue_of(clips):
     return Queue(now.scores, now.edits, bounds_of(now.scores, clips.decision().record))
 
 
+@pytest.mark.long
 def test_one_box_takes_a_logo_out_of_a_video_and_no_other(out, clips):
     assert "4 cropped" in edit("overlay", out, ",".join(map(str, LOGO)), "--source", "film 0.mp4").output
     for clip in clips.decision():
@@ -61,6 +62,7 @@ def test_one_box_takes_a_logo_out_of_a_video_and_no_other(out, clips):
     assert [clip.delivery.is_cropped for clip in clips.decision()] == [False] * 9
 
 
+@pytest.mark.long
 def test_a_box_follows_a_split_into_the_shards(out, clips):
     clips[:1].mark_overlay(LOGO)
     parts, samples = clips.split_clip(ids(clips)[0], 1), exported(out)

@@ -57,6 +57,7 @@ def _answers(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.long
 def test_ray_ends_with_the_command_that_is_killed(cluster: psutil.Process) -> None:
     below = cluster.children(recursive=True)
     assert len(below) > 3

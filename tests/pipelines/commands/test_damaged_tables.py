@@ -40,8 +40,15 @@ def whole(tmp_path_factory):
     return folder
 
 
-@pytest.mark.parametrize("damage", [lambda data: b"", without_pages], ids=["empty", "zeros"])
-@pytest.mark.parametrize("table", ["clips", "sources"])
+@pytest.mark.parametrize(
+    ("table", "damage"),
+    [
+        pytest.param("clips", lambda data: b"", id="clips-empty"),
+        pytest.param("clips", without_pages, id="clips-zeros", marks=pytest.mark.long),
+        pytest.param("sources", lambda data: b"", id="sources-empty", marks=pytest.mark.long),
+        pytest.param("sources", without_pages, id="sources-zeros"),
+    ],
+)
 def test_a_damaged_file_is_named(whole, tmp_path, monkeypatch, table, damage):
     monkeypatch.chdir(shutil.copytree(whole, tmp_path, dirs_exist_ok=True))
     path = tmp_path / f"data/{table}/part-00000.parquet"

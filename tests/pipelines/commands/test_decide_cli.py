@@ -154,6 +154,7 @@ def test_what_was_decided_can_be_read_back(root: Path) -> None:
     assert "broken" not in decide_module.names(Dataset(root))
 
 
+@pytest.mark.long
 def test_neither_deciding_nor_exporting_can_decode_a_frame(root: Path, rules: Path) -> None:
     program = (
         "import sys; from pipelines.catalog.decide import decide; from pipelines.export.shards.write import export; "
@@ -269,6 +270,7 @@ def test_export_and_report_print_where_they_wrote(root: Path, rules: Path) -> No
     assert run("report", root).output == f"{root}/report.html\n"
 
 
+@pytest.mark.long
 def test_an_export_of_a_decision_on_other_scores_warns(
     tmp_path: Path, rules: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

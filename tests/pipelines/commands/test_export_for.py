@@ -97,6 +97,7 @@ def test_the_dry_run_counts_judder_and_even_motion_replaces_the_clips(root: Path
     assert "5 clips written, 5 removed" in export(root, "musubi-tuner", tmp_path, "--even-motion")
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("seaweedfs")
 def test_an_export_to_an_object_store_is_written_and_updated_there(
     root: Path, s3_bucket: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

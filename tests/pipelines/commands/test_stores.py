@@ -26,6 +26,7 @@ from tests.cloud_stores import ACCOUNT
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 from tests.pipelines.service.service_rig import Rig
+from tests.sweeps import with_long
 
 pytestmark = pytest.mark.xdist_group("seaweedfs")
 CLIPMILL = [sys.executable, "-m", "pipelines.commands.main"]
@@ -51,6 +52,7 @@ def captions(dataset: str) -> list[str]:
 
 
 @pytest.mark.usefixtures("without_reports")
+@pytest.mark.parametrize("any_bucket", with_long(["s3", "azure", "gcs"], "azure", "gcs"), indirect=True)
 def test_videos_are_curated_recognised_and_removed_under_any_spelling(any_bucket, tmp_path, monkeypatch):
     upload_videos(any_bucket, tmp_path)
     other = max(spellings(any_bucket) - {canonical(any_bucket)})

@@ -105,6 +105,7 @@ def clipmill(line: str, code: int = 0) -> str:
     return result.output
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)  # on a busy machine, it exceeds the default
 def test_commands_work_on_an_object_store(bucket: str, tmp_path: Path) -> None:
     spec, out = f"{bucket}/job.yaml", f"{bucket}/out"

@@ -78,6 +78,7 @@ def drag(page: Page, start: tuple[float, float], end: tuple[float, float]) -> No
     page.mouse.up()
 
 
+@pytest.mark.long
 def test_the_frames_on_screen_become_the_first_and_the_last_exported_one(page: Page, out: Path) -> None:
     for keys, frame in (("[...", 23), ("i>..", 35), (",", 34)):
         page.keyboard.type(keys)
@@ -154,6 +155,7 @@ def test_the_next_clips_video_is_served_though_a_crop_has_changed_the_dataset(pa
     assert (status, shown(body)[0]) == (200, list(range(20, 40)))
 
 
+@pytest.mark.long
 def test_a_rectangle_starts_at_the_frames_edge_and_keeps_a_locked_shape(page: Page) -> None:
     page.keyboard.press("c")
     expect(page.locator("#crop")).to_be_visible()
@@ -189,6 +191,7 @@ def press(page: Page, keys: str) -> None:
         page.keyboard.press(key)
 
 
+@pytest.mark.long
 def test_with_latency_each_correction_reaches_the_clip_that_it_would_reach_at_once(page: Page, out: Path) -> None:
     network = Network(page)
     network.delay()
@@ -205,6 +208,7 @@ def test_with_latency_each_correction_reaches_the_clip_that_it_would_reach_at_on
     assert [clip.caption for clip in clipmill.open(out)] == [None, None, "Joined."]
 
 
+@pytest.mark.long
 def test_a_failed_correction_is_listed_and_the_keys_that_counted_on_it_do_nothing(page: Page, out: Path) -> None:
     network = Network(page)
     network.restore(failing=("edit",))
@@ -222,6 +226,7 @@ def test_a_failed_correction_is_listed_and_the_keys_that_counted_on_it_do_nothin
     assert exports(out) == [(0, 19), (20, 39), (40, 59)]
 
 
+@pytest.mark.long
 def test_a_correction_of_a_clip_that_was_changed_elsewhere_is_refused(page: Page, out: Path) -> None:
     page.keyboard.type("[.")
     expect(page.locator("#position")).to_contain_text("frame 1 ")
@@ -233,6 +238,7 @@ def test_a_correction_of_a_clip_that_was_changed_elsewhere_is_refused(page: Page
     assert exports(out) == [(0, 19), (20, 59)]
 
 
+@pytest.mark.long
 def test_only_kept_clips_are_captioned_and_corrected_ones_are_scored_again(page: Page, out: Path) -> None:
     page.get_by_role("button", name="Caption them").click()
     expect(page.get_by_role("dialog")).to_contain_text("This dataset has no captioner")
@@ -284,6 +290,7 @@ def test_each_filter_is_a_verdict_of_its_own(laptop: Page, address: str) -> None
     expect(options).to_have_text(["Kept and dropped", "Dropped (3)", "Flat graphics (3)", "Title card (3)"])
 
 
+@pytest.mark.long
 def test_an_automatic_trim_is_shown_and_can_be_changed(laptop: Page, address: str, out: Path) -> None:
     whole = {f"{box}_{side}": float(side in ("right", "bottom")) for box in ("crop", "clean") for side in SIDES}
     trim = {"clean_start_frame": 5, "clean_end_frame": 20, "clean_start_s": 0.5, "clean_end_s": 2.0}

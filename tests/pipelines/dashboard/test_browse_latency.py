@@ -93,6 +93,7 @@ def test_choices_tags_replacements_and_undo_keep_their_order_and_their_clips(pag
     assert edited(out) == {PAGE + 2: f"{PAGE + 2}!"}
 
 
+@pytest.mark.long
 def test_failed_changes_stay_listed_until_they_are_saved_or_discarded(page: Page, out: Path) -> None:
     network = Network(page)
     network.restore(failing=("edit",))

@@ -100,6 +100,7 @@ def said(page: Page, text: str) -> None:
     expect(page.locator("#toast")).to_contain_text(text)
 
 
+@pytest.mark.long
 def test_clips_fill_the_first_screen_play_on_hover_and_load_as_one_scrolls(
     tab: Callable[..., Page], copy: Path
 ) -> None:
@@ -116,6 +117,7 @@ def test_clips_fill_the_first_screen_play_on_hover_and_load_as_one_scrolls(
     assert shown(page) == ids(copy)
 
 
+@pytest.mark.long
 def test_the_controls_sort_and_filter_and_the_url_holds_the_view(tab: Callable[..., Page], copy: Path) -> None:
     page = tab()
     page.get_by_label("Sort by").select_option("duration_s")
@@ -234,6 +236,7 @@ def test_choices_under_unsaved_rules_go_into_the_link(tab: Callable[..., Page], 
     assert manual(copy) == {}
 
 
+@pytest.mark.long
 def test_captions_are_edited_with_the_keyboard_and_replaced_in_a_selection(
     tab: Callable[..., Page], copy: Path
 ) -> None:
@@ -270,6 +273,7 @@ def test_after_type_captions_a_click_on_a_clip_leads_to_its_caption(tab: Callabl
     assert edited(copy) == {order[1]: "A cat number 1. a dog runs"}
 
 
+@pytest.mark.long
 def test_transcripts_are_edited_replaced_and_restored_below_the_caption(tab: Callable[..., Page], copy: Path) -> None:
     order = ids(copy)
     page = tab(f"clip={order[0]}")
@@ -291,6 +295,7 @@ def test_transcripts_are_edited_replaced_and_restored_below_the_caption(tab: Cal
     assert edited(copy) == {}
 
 
+@pytest.mark.long
 def test_two_tabs_lose_no_edit(tab: Callable[..., Page], copy: Path) -> None:
     order = ids(copy)
     one, two = tabs = [tab(f"clip={order[0]}") for _ in range(2)]

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import Page, expect
 
 from pipelines.api.clips import open_clips
@@ -12,6 +13,7 @@ def shows(page: Page, name: str, *texts: str) -> None:
     expect(page.locator(f'[data-test="{name}"]')).to_have_text(list(texts), timeout=WAIT_MS)
 
 
+@pytest.mark.long
 def test_clusters_show_their_sizes_before_and_after_and_the_draw_is_saved(
     page: Page, server: str, others: Path
 ) -> None:

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import Page, expect
 
 from pipelines.api.clips import open_clips
@@ -26,6 +27,7 @@ def test_a_pattern_filters_a_text_column(page: Page, server: str) -> None:
     keeps(page, 20)
 
 
+@pytest.mark.long
 def test_crop_is_drawn_and_saved_with_a_filter_on_a_joined_column(page: Page, server: str, others: Path) -> None:
     clips = open_clips(others / "flawed")
     clips.join({"clip_id": [clip.clip_id for clip in clips], "stars": [5, 4, 3, 2]})

@@ -28,6 +28,7 @@ from tests.pipelines.dashboard.pages import (
 )
 
 
+@pytest.mark.quick
 def test_dragging_a_threshold_changes_the_counts_to_what_duckdb_says(page: Page, server: str, root: Path) -> None:
     opened(page, server)
     low = yaml.safe_load((root / "decisions/default.yaml").read_text())["rules"]["motion.coarse"]["resolved"]["min"]
@@ -91,6 +92,7 @@ def test_a_number_stands_in_its_field_as_it_was_typed(any_rules: Page) -> None:
     expect(page.get_by_label("motion.coarse lowest %")).to_have_value("99.9999")
 
 
+@pytest.mark.long
 def test_rules_that_keep_nothing_are_said_and_a_reload_shows_the_last_that_could_be_read(
     page: Page, server: str
 ) -> None:
@@ -134,6 +136,7 @@ def test_a_decision_is_saved_and_is_there_after_a_reload(page: Page, server: str
     assert index["clips"] == saved["clips"]["kept"]
 
 
+@pytest.mark.long
 def test_what_a_decision_replaces_is_said_before_it_does(page: Page, server: str, root: Path) -> None:
     kept = decide(str(root), {"motion.coarse": {"drop_lowest": "50%"}}, "old")["clips"]["kept"]
     before = (root / "decisions/old.parquet").read_bytes()
@@ -160,6 +163,7 @@ def test_what_a_decision_replaces_is_said_before_it_does(page: Page, server: str
             (root / f"decisions/old.{end}").unlink()
 
 
+@pytest.mark.long
 def test_what_is_decided_elsewhere_is_offered_without_a_reload_and_shown_before_it_is_exported(
     page: Page, server: str, root: Path
 ) -> None:
@@ -195,6 +199,7 @@ def phone(one_browser: Browser) -> Iterator[Page]:
     context.close()
 
 
+@pytest.mark.long
 def test_a_finger_drags_a_threshold_and_sees_the_clips_beside_it(phone: Page, server: str, root: Path) -> None:
     opened(phone, server)
     card = phone.get_by_label("motion.coarse", exact=True).locator("xpath=ancestor-or-self::section")

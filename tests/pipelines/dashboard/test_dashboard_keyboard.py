@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import pytest
 import yaml
 from playwright.sync_api import Locator, Page, expect
 
@@ -23,6 +24,7 @@ def tab_to(page: Page, wanted: Locator) -> None:
     raise AssertionError(f"{_MOST_TABS} presses of Tab do not lead to {wanted}")
 
 
+@pytest.mark.long
 def test_a_decision_is_made_saved_and_exported_with_the_keyboard_alone(page: Page, server: str, root: Path) -> None:
     opened(page, server, "?decision=default")
     tab_to(page, page.get_by_label("motion.coarse at least"))

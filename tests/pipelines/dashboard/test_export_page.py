@@ -99,6 +99,7 @@ def frames_of(path: Path) -> list[np.ndarray]:
         return [frame.to_ndarray(format="rgb24").astype(int) for frame in video.decode(video=0)]
 
 
+@pytest.mark.long
 def test_every_piece_plays_with_the_pixels_length_and_caption_of_its_file(page: Page, dataset: Path) -> None:
     clips = clipmill.open(dataset)
     clips.crop_clip(next(clip.clip_id for clip in clips if clip.duration_s == 3), (0.1, 0, 0.7, 1))
@@ -135,6 +136,7 @@ def test_every_piece_plays_with_the_pixels_length_and_caption_of_its_file(page: 
             assert errors[number] < 6  # the browser and FFmpeg interpolate chroma differently
 
 
+@pytest.mark.long
 def test_fixes_and_drops_change_the_export_and_the_command_writes_the_same(page: Page, tmp_path: Path) -> None:
     page.get_by_role("textbox", name="Folder").fill(str(tmp_path / "my set"))
     page.get_by_label("Template").fill("{caption}, it's {duration_s:.0f} s")

@@ -66,6 +66,7 @@ def ids(clips):
     return clips.to_arrow(["clip_id"])["clip_id"].to_pylist()
 
 
+@pytest.mark.long
 def test_every_page_is_offered_and_counts_all_clips(page, server, others):
     decide(str(others / "huge"), {}, "everything")
     kept, rules = kept_by_duckdb(others / "huge", 0.2, text=None), f"rules={json.dumps(RULES)}"
@@ -80,11 +81,13 @@ def test_every_page_is_offered_and_counts_all_clips(page, server, others):
     expect(page.get_by_text("No mark recurs")).to_be_visible()
 
 
+@pytest.mark.long
 def test_every_count_of_the_menu_leads_to_as_many_clips(browse):
     for verdict, _, clips in get(f"{browse}/clips")["verdicts"]:
         assert get(f"{browse}/clips?verdict={verdict.replace(' ', '+')}")["total"] == clips
 
 
+@pytest.mark.long
 def test_edits_and_saved_views_reach_the_clips_of_all_files(huge, browse):
     clips, shown = clipmill.open(huge), get(f"{browse}/clips?where=motion.coarse>0.3&sort=-motion.coarse")
     moving, kept = ids(clips.where("motion.coarse>0.3").sort("motion.coarse", True)), set(ids(clips.decision()))
@@ -104,6 +107,7 @@ def test_edits_and_saved_views_reach_the_clips_of_all_files(huge, browse):
     assert [each["id"] for each in get(f"{browse}/clips?key={shown['listing']}")["clips"]] == moving[:48]
 
 
+@pytest.mark.long
 def test_a_request_is_repeated_if_a_job_replaces_a_file_under_it(huge, browse, monkeypatch):
     due, run = [], parted_scores.run
 
@@ -125,6 +129,7 @@ def test_a_request_is_repeated_if_a_job_replaces_a_file_under_it(huge, browse, m
     assert len(clipmill.open(huge, "default")) == kept["total"] - 1
 
 
+@pytest.mark.long
 def test_a_long_query_shows_progress_holds_up_nobody_and_ends_when_its_page_leaves(browse, monkeypatch):
     searched, may_go_on, has_text = [], threading.Event(), conditions._has_text
 

@@ -1,5 +1,6 @@
 """The pages show the loss mask that a trainer gets."""
 
+import pytest
 from playwright.sync_api import expect
 
 import clipmill
@@ -8,6 +9,7 @@ from tests.pipelines.export.masked import RULES
 OVERLAY = "M96 64h64v16h-64Z"
 
 
+@pytest.mark.long
 def test_masks_are_switched_on_and_shown_on_tiles_in_the_editor_and_on_the_export_page(page, server, others):
     clips = clipmill.open(others / "masked")
     clips.filter(RULES).save("default")

@@ -45,6 +45,7 @@ def test_four_actions_take_a_logo_out_of_thirty_clips(laptop, address, out):
     assert not overlay_pixels(clipmill.open(out, "default").where(source="film 0.mp4")[29].frames()).any()
 
 
+@pytest.mark.long
 def test_one_undo_takes_back_the_offered_box_and_restores_the_keep(laptop, address, out):
     laptop.goto(f"{address}/d/{out.name}/review")
     laptop.locator(".tile:visible").get_by_role("button", name="Keep").first.click()
@@ -87,6 +88,7 @@ def test_the_queue_saves_answers_offers_the_video_and_resumes(laptop, address, o
     assert len({clip.source_id for clip in clipmill.open(out, "default")}) == 1
 
 
+@pytest.mark.long
 def test_the_queue_shows_what_a_crop_cuts_off_and_one_key_keeps_the_whole_frame(laptop, address, out):
     clipmill.open(out).where(source="film 0.mp4").mark_overlay(LOGO, whole_videos=True)
     laptop.goto(f"{address}/d/{out.name}/review")
@@ -114,6 +116,7 @@ def test_the_queue_shows_what_a_crop_cuts_off_and_one_key_keeps_the_whole_frame(
     assert len(uncropped()) == 23, "the filter drops the other seven, as before the box"
 
 
+@pytest.mark.long
 def test_a_word_typed_after_a_click_is_text_and_one_letter_is_a_shortcut(laptop, address, out):
     laptop.goto(f"{address}/d/{out.name}/browse?verdict=kept")
     for number, text in enumerate(("dog is sitting", "Two birds")):
@@ -127,6 +130,7 @@ def test_a_word_typed_after_a_click_is_text_and_one_letter_is_a_shortcut(laptop,
     assert len(clipmill.open(out)) == 60, "nothing was split"
 
 
+@pytest.mark.long
 def test_an_audit_plays_clips_of_all_files_and_changes_no_verdict(laptop, address, out):
     clipmill.open(in_files(out, 1)).decide(RULES)  # so many files that the other pages show a sample
     laptop.goto(f"{address}/d/{out.name}/browse?review=kept")

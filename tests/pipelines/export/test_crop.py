@@ -101,6 +101,7 @@ def test_a_job_without_rules_is_told_what_clean_would_do(root: Path) -> None:
     assert "1 clip cropped, 1 clip with repeated frames removed" in repair
 
 
+@pytest.mark.long
 def test_shards_hold_the_repaired_clip_and_say_so(root: Path) -> None:
     stored = list(open_clips(root))
     decide(str(root), {}, "clean")

@@ -236,7 +236,7 @@ def test_another_decision_of_the_same_name_leaves_no_old_shards_behind(root: Pat
     assert {entry["url"] for entry in listed} == {path.name for path in (root / "shards/default").glob("*.tar")}
 
 
-@pytest.mark.parametrize("damage", ["content", "header", "index"])
+@pytest.mark.parametrize("damage", [pytest.param("content", marks=pytest.mark.long), "header", "index"])
 def test_a_damaged_shard_is_written_again_when_asked_to_verify(root: Path, damage: str) -> None:
     export(str(root), "default", shard_clips=7)
     clean = content(root)

@@ -45,6 +45,7 @@ def exported(root: Path, *options: str) -> list[tuple[int, int]]:
     return widths(root)
 
 
+@pytest.mark.long
 def test_the_logo_is_not_in_the_file_unless_header_crops_are_asked_for(root: Path) -> None:
     assert exported(root) == [(224, 224)] * 4
     assert exported(root, "--header-crop") == exported(root) == [(224, 256)] * 4
@@ -53,6 +54,7 @@ def test_the_logo_is_not_in_the_file_unless_header_crops_are_asked_for(root: Pat
     assert widths(root) == [(224, 256)] * 4
 
 
+@pytest.mark.long
 def test_shards_that_a_release_cropped_in_the_header_are_resumed_verified_and_removed_from(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -61,6 +61,7 @@ def exported(root: Path, **options: Any) -> set[str]:
     return {path.name for path in root.glob("shards/default/*.tar") if before.get(path) != path.stat().st_mtime_ns}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("more", [{}, {"validation_split": {"fraction": "40%"}}])
 def test_samples_and_card_are_those_of_the_same_clips_in_one_file(root: Path, more: dict[str, Any]) -> None:
     small = in_files(Path(shutil.copytree(root, root.with_name("small"))), 1000)
@@ -95,6 +96,7 @@ def test_appending_passes_over_the_groups_that_are_unchanged(root: Path, monkeyp
     assert len(exported(root)) == 1
 
 
+@pytest.mark.long
 def test_clips_stay_in_their_shards_when_the_files_are_cut_elsewhere(root: Path) -> None:
     """As by a merge, or when a small dataset has grown."""
     decide(str(in_files(root, 1000)), RULES, "default")
@@ -104,6 +106,7 @@ def test_clips_stay_in_their_shards_when_the_files_are_cut_elsewhere(root: Path)
         assert exported(root) == set()
 
 
+@pytest.mark.long
 def test_an_interrupted_export_is_resumed(root: Path) -> None:
     def stop(done: Exported) -> None:
         if done.clips > 5:
@@ -127,6 +130,7 @@ def test_clips_that_cannot_be_read_are_left_out_of_the_card_and_tried_again(root
     exported(root)
 
 
+@pytest.mark.long
 def test_a_clip_that_is_corrected_in_an_outdated_decision_is_exported(root: Path) -> None:
     decide(str(root), {"motion.coarse": {"drop_lowest": "25%"}}, "default")
     before = {clip.clip_id for clip in clipmill.open(root, "default")}
@@ -137,6 +141,7 @@ def test_a_clip_that_is_corrected_in_an_outdated_decision_is_exported(root: Path
     assert {each["__key__"] for each in samples(root)} == before
 
 
+@pytest.mark.long
 def test_a_decision_is_exported_after_its_clips_have_moved_to_other_files(root: Path) -> None:
     decide(str(root), RULES, "default")
     exported(in_files(root, 3))
@@ -149,6 +154,7 @@ def test_a_decision_whose_clips_are_gone_is_refused(root: Path) -> None:
         export(str(root), "default")
 
 
+@pytest.mark.long
 def test_the_trainer_gets_the_same_from_the_summary_also_after_a_removal(root: Path) -> None:
     def check() -> None:
         summary = root / "shards/default/summary.parquet"

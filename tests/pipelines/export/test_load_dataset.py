@@ -60,7 +60,7 @@ def test_shards_whose_first_samples_lack_values_are_strict_json_and_load(tmp_pat
         assert meta["watermark"] is meta["weight"] is None
 
 
-@pytest.mark.parametrize("edited", [False, True])
+@pytest.mark.parametrize("edited", [pytest.param(False, marks=pytest.mark.long), True])
 def test_the_cache_never_gives_the_clips_of_another_export(tmp_path: Path, edited: bool) -> None:
     cache, other, root = tmp_path / "cache", tmp_path / "other", tmp_path / "data"
     for path, some in ((other, slice(4)), (root, slice(4, None))):

@@ -86,6 +86,7 @@ def test_it_keeps_clips_with_a_small_mask_beside_the_faces_and_judges_what_is_ou
     assert '<svg class="mask" viewBox="0 18 256 108"' in (root / "report.html").read_text()
 
 
+@pytest.mark.long
 def test_a_dataset_in_many_parts_gets_the_same_decision_and_masks(root, ids):
     whole, rows = read_decision(Dataset(root), "default"), pq.read_table(root / "clips")
     for number in range(3):
@@ -142,13 +143,16 @@ def test_the_area_is_that_of_the_union_of_the_boxes_in_the_clean_range():
     np.testing.assert_array_equal(mask_area(pa.table(columns)), [0.75, 0, np.nan, 0.5])
 
 
-@pytest.mark.parametrize(("options", "slack"), [({}, 1.0), ({"size": (96, 96), "fps": 16}, 1.6)])
+@pytest.mark.parametrize(
+    ("options", "slack"), [pytest.param({}, 1.0, marks=pytest.mark.long), ({"size": (96, 96), "fps": 16}, 1.6)]
+)
 def test_shards_carry_the_mask_in_their_own_frame_and_time(root, ids, options, slack):
     samples = shard_samples(root, **options)
     assert_fits(*samples[ids["masked"]], slack)
     assert not samples[ids["clean"]][1].any()
 
 
+@pytest.mark.long
 def test_the_mask_follows_a_split_a_trim_a_join_and_a_manual_crop(root, ids):
     clips = clipmill.open(root)
     first, second = clips.split_clip(ids["masked"], 1.0)
@@ -175,7 +179,7 @@ def test_diffusion_pipe_gets_no_masks_for_ltx_video(root, ids, tmp_path):
     assert "does not read loss masks" in (folder / "left-out.csv").read_text()
 
 
-@pytest.mark.parametrize("trainer", ["diffusion-pipe", "ai-toolkit"])
+@pytest.mark.parametrize("trainer", ["diffusion-pipe", pytest.param("ai-toolkit", marks=pytest.mark.long)])
 def test_a_trainer_that_reads_masks_gets_an_image_for_each_video(root, ids, tmp_path, trainer):
     for kind in ("uncertain", "clean", "cropped"):
         kept(root).where(f"clip_id={ids[kind]}").drop()

@@ -58,10 +58,12 @@ def exported(root: Path, *options: str) -> dict[str, tuple[str, int, int, int]]:
     return found
 
 
+@pytest.mark.long
 def test_the_job_warns_of_av1_and_names_the_way_out(job: tuple[Path, Result]) -> None:
     assert "1 av1, 2 h264; decord and OpenCV often cannot read AV1" in job[1].output
 
 
+@pytest.mark.long
 def test_a_folder_of_copied_clips_holds_no_hdr(job: tuple[Path, Result], tmp_path: Path) -> None:
     result = run("export", job[0], "--for", "folder", "--caption", "none", "--trigger", "x", "-o", tmp_path / "out")
     assert result.exit_code == 0, result.output
@@ -81,9 +83,9 @@ def test_a_clip_reads_as_its_shard_holds_it(job: tuple[Path, Result]) -> None:
     ("options", "codec", "size", "frames"),
     [
         ("--codec h264", "h264", None, None),
-        ("--size 64x48", "h264", (64, 48), None),
+        pytest.param("--size 64x48", "h264", (64, 48), None, marks=pytest.mark.long),
         ("--fps 16", "h264", None, 40),
-        ("--size 64x48 --fps 16 --even-motion", "h264", (64, 48), 40),
+        pytest.param("--size 64x48 --fps 16 --even-motion", "h264", (64, 48), 40, marks=pytest.mark.long),
         ("--fps 16 --quality compact", "h264", None, 40),
         ("--codec stored --quality high", "av1", None, None),
     ],

@@ -28,6 +28,7 @@ def root(tmp_path: Path) -> Path:
     return make_dataset(tmp_path / "data", change=lambda i, row: row.update(near_duplicate=0.5))
 
 
+@pytest.mark.long
 def test_new_clips_are_written_alone_and_a_dropped_clip_costs_one_shard(root: Path) -> None:
     assert len(keep(root, "25%", layout="append")) == 6
     assert keep(root, "20%") == {"000006.tar"}  # the layout is remembered
@@ -63,6 +64,7 @@ def test_sorted_undoes_append(root: Path) -> None:
         export(str(root), "default", layout="random")
 
 
+@pytest.mark.long
 def test_sorting_a_few_rows_at_a_time_gives_the_same_shards(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def grown() -> dict[str, bytes]:
         keep(root, "50%", layout="sorted")

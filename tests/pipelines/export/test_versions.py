@@ -74,7 +74,14 @@ def command(root, *options):
     return CliRunner().invoke(main, ["export", str(root), *options], catch_exceptions=False)
 
 
-@pytest.mark.parametrize("change", [{"layout": "sorted"}, {"rules": SPLIT}, {}])
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param({"layout": "sorted"}, marks=pytest.mark.long),
+        pytest.param({"rules": SPLIT}, marks=pytest.mark.long),
+        {},
+    ],
+)
 def test_a_held_version_outlasts_any_export_until_it_is_released(root, change):
     before, folder = read(root / "shards/default"), held(root)
     opened = SampleTable.open([folder])
@@ -234,13 +241,15 @@ def test_an_export_with_a_bad_file_is_not_kept_until_it_is_repaired(root, kind, 
     assert all(published(folder) == before for folder in root.glob("versions/default/v0"))
 
 
-@pytest.mark.parametrize(
-    ("kind", "pattern"),
-    [
-        *every_harm(["shards/default/*.tar", "versions/*/.shards/*.tar"], ("bytes", "shards/default/*.tar")),
-        pytest.param("missing", "versions/*/.shards/*.parquet", marks=pytest.mark.long),
-    ],
-)
+def harms_of_kept_shards():
+    harms = [(kind, pattern) for kind in HARMS for pattern in ("shards/default/*.tar", "versions/*/.shards/*.tar")]
+    harms.append(("missing", "versions/*/.shards/*.parquet"))
+    cases = [(links, *each) for links in ("hard links", "copies") for each in harms]
+    in_ci = ("hard links", "bytes", "shards/default/*.tar")
+    return [pytest.param(*case, marks=() if case == in_ci else pytest.mark.long) for case in cases]
+
+
+@pytest.mark.parametrize(("links", "kind", "pattern"), harms_of_kept_shards(), indirect=["links"])
 def test_verify_repairs_every_copy_of_a_kept_shard(root, links, kind, pattern):
     exported(root, layout="append")
     before = read(root / "shards/default")
@@ -354,6 +363,7 @@ def test_a_removal_clears_every_version_and_gives_the_export_a_new_one(root):
     assert new in (root / "shards/default/README.md").read_text()
 
 
+@pytest.mark.long
 def test_a_version_can_be_read_wherever_a_removal_is_killed(root):
     before = read(held(root))
     command(root, "--keep", "v1")

@@ -89,7 +89,12 @@ def policy(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 @pytest.mark.parametrize(
     ("name", "uri"),
-    [("a.tar", "{}/a.tar"), ("a.tar.gz", "{}/*.gz"), ("a.zip", "zip://*.mp4::{}/a.zip"), ("a.zip", "{}")],
+    [
+        pytest.param("a.tar", "{}/a.tar", marks=pytest.mark.long),
+        pytest.param("a.tar.gz", "{}/*.gz", marks=pytest.mark.long),
+        pytest.param("a.zip", "zip://*.mp4::{}/a.zip", marks=pytest.mark.long),
+        ("a.zip", "{}"),
+    ],
 )
 def test_members_are_curated_with_their_sidecars(tmp_path: Path, videos: list[bytes], name: str, uri: str) -> None:
     odd = "../../up::100%\n"
@@ -114,7 +119,7 @@ def test_a_copy_adds_no_clips(tmp_path: Path, videos: list[bytes], monkeypatch: 
     assert dataset.sources()["status"].to_pylist() == ["ok", "duplicate", "duplicate", "duplicate"]
 
 
-@pytest.mark.parametrize("captioned", ["a", "b"])
+@pytest.mark.parametrize("captioned", [pytest.param("a", marks=pytest.mark.long), "b"])
 def test_a_copy_in_a_remote_archive_passes_its_caption_on_by_the_next_run(
     tmp_path: Path, videos: list[bytes], captioned: str
 ) -> None:
@@ -127,8 +132,15 @@ def test_a_copy_in_a_remote_archive_passes_its_caption_on_by_the_next_run(
     assert sorted(dataset.sources()["status"].to_pylist()) == ["duplicate", "ok"]
 
 
-@pytest.mark.parametrize("name", ["a.zip", "a.tar"])
-@pytest.mark.parametrize("handler", [Plain, Ranged])
+@pytest.mark.parametrize(
+    ("handler", "name"),
+    [
+        pytest.param(Plain, "a.zip", marks=pytest.mark.long),
+        (Plain, "a.tar"),
+        pytest.param(Ranged, "a.zip", marks=pytest.mark.long),
+        pytest.param(Ranged, "a.tar", marks=pytest.mark.long),
+    ],
+)
 def test_a_remote_archive_is_not_fetched_whole(tmp_path: Path, videos: list[bytes], name: str, handler: type) -> None:
     packed(tmp_path / name, {"big.bin": os.urandom(2 << 20), "0.mp4": videos[0], "0.txt": b"zero"})
     with serving(tmp_path, handler) as server:
@@ -136,6 +148,7 @@ def test_a_remote_archive_is_not_fetched_whole(tmp_path: Path, videos: list[byte
     assert handler is Plain or 0 < server.sent < 1 << 20
 
 
+@pytest.mark.long
 def test_a_list_finds_its_videos_in_whichever_archive_holds_them(tmp_path: Path, videos: list[bytes]) -> None:
     for number, data in enumerate(videos):
         packed(tmp_path / f"part{number}.zip", {f"deep/{number}.mp4": data, "unlisted.mp4": data})

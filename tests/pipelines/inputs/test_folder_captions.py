@@ -19,6 +19,7 @@ from tests.media import Shot, make_film
 from tests.pipelines.job.described import as_of_a_release, described, filled, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
+from tests.sweeps import with_long
 from tests.synthetic import Row, make_dataset, mp4
 
 VIDEOS = {"videos/a.mp4": b"a", "videos/b.mp4": b"bb"}
@@ -134,7 +135,7 @@ def captioned(tmp_path_factory: pytest.TempPathFactory) -> Dataset:
     return Dataset(root)
 
 
-@pytest.mark.parametrize("trainer", TRAINERS)
+@pytest.mark.parametrize("trainer", with_long(TRAINERS, "diffusion-pipe"))
 def test_every_export_comes_back_with_its_captions(tmp_path: Path, captioned: Dataset, trainer: str) -> None:
     out, said = tmp_path / "set", []
     export_for(captioned, Order(trainer, decision="all"), out)
@@ -235,6 +236,7 @@ def test_no_clip_crosses_an_episode_and_a_dataset_of_a_release_keeps_its_clips(t
     assert len(before) == 1
 
 
+@pytest.mark.long
 def test_a_release_keeps_its_clips_beside_a_folders_captions_and_a_new_dataset_takes_them(tmp_path: Path) -> None:
     folder, warnings = tmp_path / "set", set()
     (folder / "videos").mkdir(parents=True)

@@ -27,6 +27,8 @@ from pipelines.inputs.sources import InputError, SourceFile, find_described, fin
 from pipelines.spec.sections import Input
 from workers.source import local_copy
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:

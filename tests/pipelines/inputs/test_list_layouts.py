@@ -25,6 +25,7 @@ from tests.damage import DAMAGE, ENDS, Damage, damaged
 from tests.examples import examples
 from tests.pipelines.job.described import described, packed
 
+pytestmark = pytest.mark.quick
 WATCH = "https://www.youtube.com/watch?v="
 PANDA = {
     "videoID": "a_b",

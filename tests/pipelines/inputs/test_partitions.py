@@ -103,7 +103,14 @@ def test_partitions_divide_the_inputs_the_same_way_under_every_mount_point(kind:
     assert [found(there, f"{number}/{TOTAL}") for number in range(TOTAL)] == parts
 
 
-@pytest.mark.parametrize("make", [archives, embedded, lambda root: [(root / f"{n}.mp4").write_text(n) for n in NAMES]])
+@pytest.mark.parametrize(
+    "make",
+    [
+        archives,
+        pytest.param(embedded, marks=pytest.mark.long),
+        lambda root: [(root / f"{n}.mp4").write_text(n) for n in NAMES],
+    ],
+)
 def test_files_named_one_by_one_have_the_owners_that_they_have_in_their_folder(make: Any, tmp_path: Path) -> None:
     make(tmp_path)
     for number in range(TOTAL):

@@ -96,6 +96,7 @@ def test_an_unfinished_download_that_was_curated_goes_when_it_is_complete(
     assert run(filled(folder, {"a.mp4": videos[1]}), tmp_path / "out")[0] == [(31,)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stored", ["now", "by an earlier release"])
 def test_other_content_of_the_same_size_is_curated_again(tmp_path: Path, videos: list[bytes], stored: str) -> None:
     folder, out = tmp_path / "in", tmp_path / "out"
@@ -110,6 +111,7 @@ def test_other_content_of_the_same_size_is_curated_again(tmp_path: Path, videos:
     assert run(folder, out) == ([(30,), (31,), (32,)], ["a.mp4", "copy.mp4", "zeros.mp4"])
 
 
+@pytest.mark.long
 def test_files_that_swap_their_names_lose_no_clip(tmp_path: Path, videos: list[bytes]) -> None:
     for first, second in ((0, 1), (1, 0)):
         folder = filled(tmp_path / "in", {"a.mp4": videos[first], "b.mp4": videos[second]})
@@ -117,6 +119,7 @@ def test_files_that_swap_their_names_lose_no_clip(tmp_path: Path, videos: list[b
         assert run(folder, tmp_path / "out", "source_uri")[0] == expected
 
 
+@pytest.mark.long
 def test_a_change_is_found_between_the_samples_of_the_id_and_inside_an_archive(
     tmp_path: Path, videos: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -142,6 +145,7 @@ def test_a_folder_that_was_restored_from_a_backup_is_read_once_and_not_curated_a
     assert run(tmp_path / "in", tmp_path / "out") == ([(30,)], [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("arrives", ["with it", "later", "before its sidecar"])
 def test_a_video_gets_what_only_its_copy_says(tmp_path: Path, videos: list[bytes], arrives: str) -> None:
     folder, out = filled(tmp_path / "in", {"a.mp4": videos[0], "a.json": b'{"stars": 5}'}), tmp_path / "out"

@@ -19,6 +19,7 @@ from pipelines.api.whole_job import curate
 from tests.pipelines.job.described import described, filled
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
+from tests.sweeps import with_long
 
 _HLS = "-f hls -hls_time 1 -hls_list_size 0"
 STREAMS = {
@@ -54,7 +55,7 @@ def saved(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return encoded(tmp_path_factory.mktemp("saved"), STREAMS["ts"])
 
 
-@pytest.mark.parametrize("kind", STREAMS)
+@pytest.mark.parametrize("kind", with_long(STREAMS, "master", "dash"))
 def test_a_saved_stream_is_one_video(tmp_path: Path, kind: str) -> None:
     folder, said = encoded(tmp_path / "stream", STREAMS[kind]), []
     (playlist,) = folder.glob("index.m[3p]*")

@@ -55,6 +55,7 @@ def test_a_run_does_what_has_no_row_or_another_size(tmp_path: Path) -> None:
     assert {uri: size for some in rounds for uri, size in some.items()} == {"grown": 9, "new": 8, "twin": 5}
 
 
+@pytest.mark.long
 def test_a_rerun_retries_internal_errors_but_not_broken_videos(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "broken.mp4").write_text("not a video")
     uris = [str(tmp_path / "broken.mp4"), str(media.film("carphone_pristine.mp4"))]
@@ -96,7 +97,7 @@ def test_a_temporary_folder_that_is_full_is_refused_in_one_line(
         prepare(parse_spec(spec, "test"))
 
 
-@pytest.mark.parametrize("kind", ["csv", "parquet"])
+@pytest.mark.parametrize("kind", [pytest.param("csv", marks=pytest.mark.long), "parquet"])
 def test_a_list_is_not_held_in_memory(kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Python's memory for a list, and for what is done of it, hardly grows with it; DuckDB's is bounded."""
     monkeypatch.setattr(pipelines.inputs.sources, "LONG_LIST", 2000)

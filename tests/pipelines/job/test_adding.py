@@ -74,7 +74,14 @@ def test_what_cannot_be_added_is_refused_and_changes_nothing(curated: list[str])
     assert "name it with --scorer" in curate("b -o out --add", 2)
 
 
-@pytest.mark.parametrize("how", ["renamed", "copied", "stored by an earlier release"])
+@pytest.mark.parametrize(
+    "how",
+    [
+        pytest.param("renamed", marks=pytest.mark.long),
+        pytest.param("copied", marks=pytest.mark.long),
+        "stored by an earlier release",
+    ],
+)
 def test_videos_of_a_renamed_folder_keep_their_clips(curated: list[str], how: str) -> None:
     Path("a/a.txt").write_text("cars")
     Path("a/broken.mp4").write_text("no video")
@@ -106,6 +113,7 @@ def test_videos_of_a_renamed_folder_keep_their_clips(curated: list[str], how: st
     assert captions[clip] == "red cars"
 
 
+@pytest.mark.long
 def test_a_copy_elsewhere_is_no_move_and_another_video_of_that_size_is_new(curated: list[str]) -> None:
     curate(f"a -o out {SETTINGS}")
     shutil.copy("a/a.mp4", "b/same.mp4")

@@ -18,6 +18,7 @@ from pipelines.job.resources.share import Claim, Need, Share, shares
 from pipelines.spec import parse_spec
 from tests.examples import examples
 
+pytestmark = pytest.mark.quick
 costs = st.floats(0.01, 10)
 on_cpus = st.builds(
     lambda cpus, cost, memory, fixed: Demand(

@@ -65,6 +65,7 @@ def wait_for(service: Client, patience_s: float = 120.0) -> None:
             time.sleep(0.2)
 
 
+@pytest.mark.long
 def test_a_program_of_the_users_own_with_the_installed_wheel_and_then_score_from_a_checkout(
     ray_cluster: Cluster, folder: Path, wheel: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

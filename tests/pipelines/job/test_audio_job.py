@@ -29,6 +29,7 @@ def by_name(out):
     return {clip.source_uri.rpartition("/")[2].removesuffix(".mp4"): clip for clip in clipmill.open(out)}
 
 
+@pytest.mark.long
 def test_an_older_dataset_gets_the_scores_and_keeps_its_own_columns(videos, tmp_path):
     with in_process():
         clips = clipmill.curate(videos, tmp_path, **SPEC)

@@ -64,7 +64,9 @@ class Counting(Scorer):
         return [len(clips)] * len(clips)
 
 
-@pytest.mark.parametrize("way", [pytest.param("ray", marks=pytest.mark.xdist_group("ray")), "local"])
+@pytest.mark.parametrize(
+    "way", [pytest.param("ray", marks=[pytest.mark.long, pytest.mark.xdist_group("ray")]), "local"]
+)
 def test_a_batch_spans_videos_and_a_bad_clip_costs_only_itself(way, request):
     if way == "ray":
         request.getfixturevalue("ray_cluster")

@@ -77,6 +77,7 @@ def compare_again(out, **columns):
     compact(dataset, near_duplicates_of(resolve(str(out), ()), dataset))
 
 
+@pytest.mark.long
 def test_the_original_is_kept_also_by_the_clustered_search(out, monkeypatch):
     assert kept(out) == ["original"]
     monkeypatch.setattr(neighbours, "EXACT_UP_TO", 2)
@@ -100,6 +101,7 @@ def test_the_page_says_why_a_copy_won(out):
     assert read_clip(page, ids["original"], None, view).copy[0].startswith("This clip is preferred")
 
 
+@pytest.mark.long
 def test_a_shot_that_repeats_in_one_video_is_kept_once_also_after_a_merge_and_a_removal(curated, out, tmp_path):
     encode(curated / "shot.mp4", tmp_path / "twice.mp4", "tpad=stop=12:color=red,split,concat", 25)
     clipmill.curate(tmp_path / "twice.mp4", tmp_path / "part", **JOB, decision={"rules": BEST})
@@ -136,6 +138,7 @@ def test_an_export_can_ask_for_the_real_size_and_its_folder_keeps_that(out, tmp_
         preview(Dataset(out), order(real_size=True))
 
 
+@pytest.mark.long
 def test_takes_from_one_fixed_camera_can_be_held_out_even_with_equal_embeddings(tmp_path):
     frames, out = film_frames("bikes.mp4", 170), tmp_path / "out"
     for start in (32, 80, 140):

@@ -70,6 +70,7 @@ def arrow_memory():
         yield held
 
 
+@pytest.mark.long
 def test_one_video_writes_as_many_bytes_in_a_dataset_of_four_times_the_size(tmp_path):
     def costs(files):
         ids = wide_dataset(root := tmp_path / str(files), files, 100)
@@ -79,6 +80,7 @@ def test_one_video_writes_as_many_bytes_in_a_dataset_of_four_times_the_size(tmp_
         assert costs(12) == pytest.approx(costs(3), rel=0.05)
 
 
+@pytest.mark.long
 def test_a_file_of_three_times_the_size_takes_no_more_memory_and_verify_reads_a_tenth(tmp_path, monkeypatch):
     monkeypatch.setattr("curation.dataset.column_writer._GROUP_ROWS", BATCH_ROWS)
     peaks = []

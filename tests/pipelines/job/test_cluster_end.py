@@ -29,6 +29,7 @@ print("ended", ray.is_initialized())
 """
 
 
+@pytest.mark.long
 def test_a_goodbye_that_is_not_answered_is_cut_short_even_when_ctrl_c_is_pressed_again() -> None:
     strict = os.environ | {"PYTHONWARNINGS": "error"}  # with which Ray's own processes would not start
     run = subprocess.run([sys.executable, "-c", _SCRIPT], capture_output=True, text=True, timeout=120, env=strict)

@@ -47,6 +47,7 @@ def no_media_here() -> Iterator[None]:
         yield
 
 
+@pytest.mark.long
 def test_results_come_in_order_and_a_dead_worker_loses_none(tmp_path: Path) -> None:
     def work(number: int) -> int:
         time.sleep(0.3 * (number == 0))
@@ -104,7 +105,11 @@ def test_a_job_packs_small_sources_on_its_cluster(tmp_path: Path, monkeypatch: p
 
 
 @pytest.mark.parametrize(
-    "options", [["--shard-clips", "2"], ["--for", "folder", "--caption=none", "--trigger=x", "-o", "OUT"]]
+    "options",
+    [
+        pytest.param(["--shard-clips", "2"], marks=pytest.mark.long),
+        ["--for", "folder", "--caption=none", "--trigger=x", "-o", "OUT"],
+    ],
 )
 def test_export_writes_the_same_files_on_a_cluster(tmp_path: Path, ray_cluster, options: list[str]) -> None:
     root, out = make_dataset(tmp_path / "data", clips=5), tmp_path / "data/shards"

@@ -73,6 +73,7 @@ def test_copies_and_removed_videos_are_recognised_across_coordinators(tmp_path: 
     assert stored == {"source_uri": ["a", "c", "d"], "duplicate_of": [None, "a", None]}
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ray")
 @pytest.mark.usefixtures("ray_cluster")
 @pytest.mark.timeout(900)

@@ -69,6 +69,7 @@ def warnings_of(out, decision):
     return [line for line in export(Dataset(str(out)), decision).get("warnings", []) if "stale" in line]
 
 
+@pytest.mark.long
 def test_scorers_get_the_crop_at_the_size_that_it_has_without_bars(videos, tmp_path):
     seen = [shape("keys"), shape("small", Frames(2, 128)), shape("other", Frames(5, 200))]
     whole = shape("whole", Frames(whole=True))
@@ -85,7 +86,7 @@ def test_scorers_get_the_crop_at_the_size_that_it_has_without_bars(videos, tmp_p
     assert not warnings_of(tmp_path, "default")
 
 
-@pytest.mark.parametrize("video", [False, True])
+@pytest.mark.parametrize("video", [pytest.param(False, marks=pytest.mark.long), True])
 def test_a_captioner_is_not_shown_the_bars(videos, tmp_path, video):
     with serving(ChatServer()) as server:
         chat = {"base_url": server.url, "model": MODEL, "frames": 2, "video": video}
@@ -134,6 +135,7 @@ def out(uncropped, tmp_path):
     return shutil.copytree(uncropped, tmp_path / "out")
 
 
+@pytest.mark.long
 def test_stale_scores_are_reported_and_only_they_are_scored_again(videos, out):
     before = rows(out)
     assert not warnings_of(out, "default")
@@ -154,6 +156,7 @@ def test_stale_scores_are_reported_and_only_they_are_scored_again(videos, out):
     assert rows(out)[0]["motion_coarse"] == pytest.approx(before[0]["motion_coarse"], rel=0.02)
 
 
+@pytest.mark.long
 def test_curate_leaves_stale_scores_alone(videos, out):
     before = rows(out)
     clipmill.curate(videos, out, **SMALL, **CROPS)
@@ -161,6 +164,7 @@ def test_curate_leaves_stale_scores_alone(videos, out):
     assert warnings_of(out, "default")
 
 
+@pytest.mark.long
 def test_scoring_later_gives_what_the_job_would_have(videos, out, tmp_path):
     brightness = scorer(name="brightness", timeout_s=None)(lambda frames: frames.mean())
     clipmill.score(out, scorers=[brightness], decision="cropped")
@@ -182,6 +186,7 @@ def test_a_rescored_rectangle_takes_the_scores_of_its_crop_along(out, monkeypatc
     assert [row["motion_coarse_scored_on"].split(",")[0] for row in rows(out)] == ["64", "64"]
 
 
+@pytest.mark.long
 def test_a_gate_sees_the_score_of_the_crop(videos, tmp_path):
     height = scorer(name="seen_height", timeout_s=None)(lambda frames: frames.shape[1])
     clipmill.curate(videos, tmp_path, scorers=[height], gates={"seen_height": {"max": 300}}, **SMALL, **CROPS)

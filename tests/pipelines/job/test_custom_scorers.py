@@ -50,6 +50,7 @@ def length(offset=0):
     return quick(lambda duration_s: round(25 * duration_s) + offset, "length", version=offset)
 
 
+@pytest.mark.long
 def test_scorers_get_what_they_declare_and_share_the_decode(curate, monkeypatch):
     monkeypatch.setattr("curation.video.clip_frames.sample_clip", None)
     clips = curate(
@@ -100,6 +101,7 @@ class Fragile(Scorer):
         return [ways[clip.row["frames"] - 30]() for clip in clips]
 
 
+@pytest.mark.long
 def test_a_failure_costs_one_clip_of_a_batch_its_score(curate):
     with pytest.warns(UserWarning, match="fragile failed on 6 of 8 clips"):
         clips = clipmill.score(curate().path, scorers=[Fragile])
@@ -117,6 +119,7 @@ def test_a_failure_costs_one_clip_of_a_batch_its_score(curate):
     ]
 
 
+@pytest.mark.long
 def test_a_new_version_scores_its_own_columns_again_and_moves_its_gate(curate):
     later = quick(lambda: np.random.default_rng().random(), "later")
     gates = {"length": {"min": 34}, "black": {"max": 0.5}, "height": {"min": 10}}
@@ -131,6 +134,7 @@ def test_a_new_version_scores_its_own_columns_again_and_moves_its_gate(curate):
     assert column(second, "later").count(None) == 2
 
 
+@pytest.mark.long
 def test_a_score_is_cleared_when_its_input_is_scored_again_without_it(curate):
     double = quick(lambda length: [2 * length], "double", kind="vector")
     last = quick(lambda double: double[0] + 1, "last")
@@ -142,6 +146,7 @@ def test_a_score_is_cleared_when_its_input_is_scored_again_without_it(curate):
     assert column(clipmill.score(path, scorers=[length(2), double, last]), "last") == list(range(65, 81, 2))
 
 
+@pytest.mark.long
 def test_a_join_clears_the_scores_of_the_clips_whose_input_it_changes(curate, tmp_path):
     clips, double = curate(), quick(lambda stars: 2 * stars, "double")
     ids = column(clips, "clip_id")
@@ -244,6 +249,7 @@ def test_the_service_takes_only_what_its_operator_offers(curate, videos, project
     assert all(column(curate("lamp"), "light"))
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ray")
 @pytest.mark.usefixtures("ray_cluster")
 def test_a_scorer_reaches_workers_that_do_not_have_its_files(videos, project):

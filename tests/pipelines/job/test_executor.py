@@ -53,6 +53,7 @@ def run(folder, names, way="ray", readers=Pool(2, 0.5), writer=(Writer, Pool(1, 
         yield from stream(executor, ((name, pa.table({"uri": [name]})) for name in names), attempts=2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["ray", "local"])
 def test_a_slow_item_holds_up_no_other_and_no_retry(tmp_path, way):
     ends, readers = [], set()
@@ -85,6 +86,7 @@ class Scorer(Reader):
         return message("segment", item, note | {"scorer": os.getpid()}, clips)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cpus", [None, 1.9], ids=["whole node", "part of a cluster"])
 def test_an_expensive_stage_gets_more_actors(tmp_path, monkeypatch, cpus):
     monkeypatch.setattr(_reconciler, "_PAYS_OFF", 0.0)
@@ -110,13 +112,14 @@ def test_an_expensive_stage_gets_more_actors(tmp_path, monkeypatch, cpus):
     assert sorted(ended) == sorted(("done", item) for item in started)
 
 
+@pytest.mark.long
 def test_a_stage_without_room_shares_the_cpus_of_another(tmp_path):
     """As after the loss of a node: the readers hold all CPUs, also when the writer dies."""
     events = run(tmp_path, ["deadly", "a"], readers=Pool(2, 1.0), writer=(Writer, Pool(1, 1.0)))
     assert {item: kind for kind, item, _ in events if item} == {"deadly": "crashed", "a": "done"}
 
 
-@pytest.mark.parametrize("way", ["ray", "local"])
+@pytest.mark.parametrize("way", [pytest.param("ray", marks=pytest.mark.long), "local"])
 def test_a_stage_that_cannot_start_is_refused_before_any_work(tmp_path, way):
     with pytest.raises(Refused, match="ValueError: invalid literal"):
         list(run(tmp_path, ["a"], way, writer=(int, Pool(1, 0.5))))
@@ -134,6 +137,7 @@ class Unloadable(Writer):
             os.kill(os.getpid(), 9)
 
 
+@pytest.mark.long
 def test_a_local_worker_that_dies_while_it_loads_costs_no_item_and_says_why(tmp_path):
     for number in range(5):
         (tmp_path / f"fail-{number}").touch()

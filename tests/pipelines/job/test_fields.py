@@ -97,6 +97,7 @@ def test_only_a_new_or_changed_field_is_asked_for_and_other_columns_are_safe(cap
     assert "has another column of this name" in run("score", out, "--set", "models.fields.mood=[a, b]", exit_code=2)
 
 
+@pytest.mark.long
 def test_a_merge_keeps_the_fields(videos, server, tmp_path):
     for name in ("first", "second"):
         curate(job(videos / name, tmp_path / name, **SETTINGS, models=models(server, fields=["style"])))
@@ -104,7 +105,7 @@ def test_a_merge_keeps_the_fields(videos, server, tmp_path):
     assert column(tmp_path / "all", "style") == ["real footage"] * 2
 
 
-@pytest.mark.parametrize("route", ["server", "in process"])
+@pytest.mark.parametrize("route", [pytest.param("server", marks=pytest.mark.long), "in process"])
 def test_a_dataset_keeps_its_way_of_reading_until_its_owner_asks(monkeypatch, route, videos, server, tmp_path):
     given, out = models(server), tmp_path / "out"
     if route == "in process":

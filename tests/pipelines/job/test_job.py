@@ -39,6 +39,7 @@ def finished(films: Path, tmp_path_factory: pytest.TempPathFactory) -> Dataset:
         return curate(job(films, tmp_path_factory.mktemp("job") / "out"))
 
 
+@pytest.mark.long
 def test_every_source_is_one_row_and_the_seconds_add_up(finished: Dataset, films: Path) -> None:
     expected = EXPECTED | {"good.mp4": ("duplicate", "duplicate"), "copy-of-good.mp4": ("ok", None)}
     found = rows(finished)
@@ -82,6 +83,7 @@ def test_a_finished_job_run_again_does_no_work(finished: Dataset, films: Path, m
     assert content(curate(job(films, finished.storage.root))) == before
 
 
+@pytest.mark.long
 def test_text_is_scored_and_gated_clips_are_not(tmp_path: Path) -> None:
     text = {"implementation": "ppocr", "cpus": 0.5}
     film = make_film(tmp_path / "film.mp4", [Shot(name, 35) for name in ("bikes.1", "bunny", "bikes.3")]).path

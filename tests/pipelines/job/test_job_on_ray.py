@@ -29,6 +29,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.long
 def test_a_job_interrupted_then_killed_and_continued_gives_the_same_dataset(
     tmp_path: Path, ray_cluster: Cluster
 ) -> None:
@@ -64,6 +65,7 @@ def test_a_job_interrupted_then_killed_and_continued_gives_the_same_dataset(
         assert content(curate(spec)) == content(curate(job(films, tmp_path / "undisturbed")))
 
 
+@pytest.mark.long
 def test_sources_that_kill_or_hang_their_process_cost_only_themselves(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,6 +110,7 @@ class SlowActor:
         yield batch
 
 
+@pytest.mark.long
 def test_a_pool_grows_where_work_waits_and_the_dataset_is_the_same(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

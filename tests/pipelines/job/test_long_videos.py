@@ -151,6 +151,7 @@ def steps_run(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return names
 
 
+@pytest.mark.long
 def test_ranges_depend_on_keyframes_and_on_what_is_wanted(video: Path, tmp_path: Path) -> None:
     info = probe(video)
     assert [each.first for each in split(info, [(0, 960)], LENGTH)] == [0, *EDGES]
@@ -164,6 +165,7 @@ def test_the_last_ranges_are_cut_into_clips_in_smaller_pieces() -> None:
     assert tapered(ranges[:1]) == ranges[:1]
 
 
+@pytest.mark.long
 def test_pieces_give_the_dataset_of_the_whole(
     video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps_run: list[str]
 ) -> None:
@@ -189,6 +191,7 @@ def test_a_cut_a_fade_and_a_flash_are_at_the_edges(whole: Dataset) -> None:
     assert seconds_close(whole.sources())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [1, 3])
 def test_ranges_give_the_dataset_of_the_whole_show_progress_and_decode_only_overlaps_twice(
     video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
@@ -212,6 +215,7 @@ def test_ranges_give_the_dataset_of_the_whole_show_progress_and_decode_only_over
     assert seen[-1][1] == whole.clips().num_rows
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "options"),
     [
@@ -228,6 +232,7 @@ def test_awkward_videos_give_the_dataset_of_the_whole(tmp_path: Path, name: str,
     assert stored(shared) == stored(run(spec_of(path, tmp_path / "whole"), 1, 10_000))
 
 
+@pytest.mark.long
 def test_clips_are_the_same_after_a_seek(
     video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -238,7 +243,7 @@ def test_clips_are_the_same_after_a_seek(
     assert stored(run(spec_of(video, tmp_path / "mp4"), 1)) == stored(whole)
 
 
-@pytest.mark.parametrize(("first", "stop"), [(470, 476), (48, 912)])
+@pytest.mark.parametrize(("first", "stop"), [pytest.param(470, 476, marks=pytest.mark.long), (48, 912)])
 def test_damage_costs_only_its_clips(video: Path, whole: Dataset, tmp_path: Path, first: int, stop: int) -> None:
     """At an edge, and all over two ranges with their context."""
     data = bytearray(video.read_bytes())
@@ -254,6 +259,7 @@ def test_damage_costs_only_its_clips(video: Path, whole: Dataset, tmp_path: Path
     assert not any(start < stop - 3 and first + 3 < end for start, end in spans(dataset))
 
 
+@pytest.mark.long
 def test_spans_keep_their_captions_across_ranges(video: Path, tmp_path: Path) -> None:
     listing = tmp_path / "list.csv"
     listing.write_text(f"path,start,end,caption\n{video},1,17,one\n{video},12,22,two\n{video},27,38,three\n")
@@ -264,11 +270,12 @@ def test_spans_keep_their_captions_across_ranges(video: Path, tmp_path: Path) ->
     assert set(dataset.clips()["caption_source"].to_pylist()) == {"one", "two", "three"}
 
 
+@pytest.mark.long
 def test_another_detector_works_in_ranges_too(video: Path, tmp_path: Path) -> None:
     assert {0, 240, 840} <= {start for start, _ in spans(on_one_and_three(video, tmp_path, cuts={"detector": "paper"}))}
 
 
-@pytest.mark.parametrize("flagged", [True, False])
+@pytest.mark.parametrize("flagged", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_telecine_is_judged_once_for_the_whole_video(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flagged: bool
 ) -> None:
@@ -287,9 +294,8 @@ def test_telecine_is_judged_once_for_the_whole_video(
     assert on_one_and_three(path, tmp_path).clips()["scan"].to_pylist() == ["detelecined"] * 3
 
 
-@pytest.mark.parametrize(
-    ("before", "after", "finished"), [(1, 3, 2), (3, 1, 6), pytest.param(1, 3, 6, marks=pytest.mark.long)]
-)
+@pytest.mark.long
+@pytest.mark.parametrize(("before", "after", "finished"), [(1, 3, 2), (3, 1, 6), (1, 3, 6)])
 def test_an_interruption_loses_no_finished_range(
     video: Path, whole: Dataset, tmp_path: Path, steps_run: list[str], before: int, after: int, finished: int
 ) -> None:
@@ -300,6 +306,7 @@ def test_an_interruption_loses_no_finished_range(
     assert steps_run == ["cuts"] * 4 + ["clips"] * 4
 
 
+@pytest.mark.long
 def test_frames_that_were_lost_with_a_worker_are_decoded_as_before(video: Path, tmp_path: Path) -> None:
     interrupted(spec_of(video, tmp_path / "resumed"), 1, 4)
     assert stored(run(spec_of(video, tmp_path / "resumed"), 1)) == stored(run(spec_of(video, tmp_path / "plain"), 1))
@@ -314,7 +321,7 @@ def test_damaged_steps_and_missing_media_are_made_again(video: Path, whole: Data
     assert stored(run(spec, 3)) == stored(whole)
 
 
-@pytest.mark.parametrize("changed", ["video", "spec"])
+@pytest.mark.parametrize("changed", ["video", pytest.param("spec", marks=pytest.mark.long)])
 def test_stale_steps_are_deleted_and_not_used(video: Path, tmp_path: Path, steps_run: list[str], changed: str) -> None:
     path, changes = Path(shutil.copy(video, tmp_path)), dict[str, Any]()
     interrupted(spec_of(path, tmp_path / "out"), 3, 6)
@@ -391,6 +398,7 @@ def test_local_processes_share_a_video_and_one_dies(
     assert len(list(tmp_path.glob("worker-*"))) > 1
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ray")
 @pytest.mark.timeout(900)
 def test_ray_shares_a_video_in_an_object_store(

@@ -38,6 +38,7 @@ def test_the_summary_names_a_video_that_lost_one_clip_to_an_error(videos, tmp_pa
     assert "1 video lost footage to an error:\n  a.mp4: 2.0 s (missing_frames)" in said
 
 
+@pytest.mark.long
 def test_the_command_that_an_export_names_captions_only_the_kept_clips_in_steps(videos, tmp_path):
     out = str(tmp_path / "out")
     with serving(ChatServer()) as server:

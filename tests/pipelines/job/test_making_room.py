@@ -1,10 +1,13 @@
 """Jobs leave whole nodes to a training run that waits, but keep what they must have."""
 
+import pytest
+
 from pipelines.job.execution.health import Health
 from pipelines.job.resources.groups import Group, divide
 from pipelines.job.resources.nodes import RayNode
 from pipelines.job.resources.share import Claim, Need, Share
 
+pytestmark = pytest.mark.quick
 NODES = [RayNode(name, name, {"CPU": 96, "GPU": 8}) for name in "abcd"]
 JOBS = {"job": Claim(Need(4), Need(1))}
 

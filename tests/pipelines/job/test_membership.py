@@ -158,6 +158,7 @@ finally:
 """
 
 
+@pytest.mark.long
 @on_ray
 @pytest.mark.timeout(900)
 def test_what_fails_on_one_node_is_done_on_the_other(tmp_path, monkeypatch):

@@ -89,6 +89,7 @@ class HeldActor:
         yield batch
 
 
+@pytest.mark.long
 def test_every_panel_of_the_dashboard_finds_a_jobs_numbers(
     query: Query, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -136,6 +136,7 @@ def test_the_offline_profile_fills_every_column_that_it_has_a_model_for(
     assert told(clips, found.places)[0]["clip_id"] == rows["c.mp4"]["clip_id"]
 
 
+@pytest.mark.long
 def test_the_paper_profile_runs_on_small_checkpoints(
     films: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,6 +15,7 @@ def run(*arguments):
         return CliRunner().invoke(main, list(map(str, arguments)))
 
 
+@pytest.mark.long
 def test_the_other_scores_can_be_added_later(tmp_path):
     video, out = tmp_path / "a.mp4", tmp_path / "out"
     make_film(video, [Shot("bunny", 75)], [], size=(256, 144), gop=12)

@@ -71,6 +71,7 @@ def test_what_a_server_has_answered_is_not_asked_again(status, tmp_path, nobody,
     assert bool(doubt_about(kind, note)) == (status is None)
 
 
+@pytest.mark.long
 def test_a_job_whose_inputs_vanish_stops_and_resumes_cleanly(tmp_path):
     videos = write_short_films(tmp_path / "videos", 6)
     spec = job(videos, tmp_path / "out", resources={"failures_in_a_row": 3})

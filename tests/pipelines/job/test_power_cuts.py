@@ -24,7 +24,8 @@ CHANGES = {
 }
 
 
-@pytest.mark.parametrize("change", ["add", "join", pytest.param("remove", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("change", ["add", "join", "remove"])
 def test_a_change_resumes_after_a_power_cut_at_any_point(tmp_path, change):
     root = add(tmp_path / "data", range(2)).storage.local()
     with power_cuts(root) as disk:

@@ -88,6 +88,7 @@ test.curate(test.job(Path(sys.argv[1]), Path(sys.argv[2]), "1 h"))
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
 def test_the_processes_end_with_the_job(films: Path, tmp_path: Path, number: signal.Signals) -> None:
     command = [sys.executable, "-c", _JOB, str(films / "c-hangs.mp4"), str(tmp_path / "out")]

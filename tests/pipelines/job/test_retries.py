@@ -80,7 +80,7 @@ def test_an_outage_of_an_archives_server_is_no_missing_file(tmp_path: Path) -> N
     assert error.value.reason == "fetch_failed"
 
 
-@pytest.mark.parametrize("way", ["command", "python"])
+@pytest.mark.parametrize("way", ["command", pytest.param("python", marks=pytest.mark.long)])
 def test_retry_failed_tries_a_video_that_crashed_again(tmp_path: Path, way: str) -> None:
     videos, out = write_short_films(tmp_path / "videos", 2), tmp_path / "out"
     spec = job(videos, out, **CHEAP)

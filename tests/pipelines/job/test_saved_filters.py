@@ -47,7 +47,7 @@ def out(videos, tmp_path):
     return out
 
 
-@pytest.mark.parametrize("is_of_a_release", [False, True])
+@pytest.mark.parametrize("is_of_a_release", [pytest.param(False, marks=pytest.mark.long), True])
 def test_they_stay_through_every_rerun(videos, out, is_of_a_release):
     if is_of_a_release:
         (out / NAME).unlink()

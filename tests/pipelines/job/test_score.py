@@ -72,6 +72,7 @@ def rows(dataset: Dataset) -> dict[str, dict[str, Any]]:
     return {row["clip_id"]: row for row in dataset.clips().to_pylist()}
 
 
+@pytest.mark.long
 def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
     here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,6 +117,7 @@ def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
     assert content(dataset) == done
 
 
+@pytest.mark.long
 def test_no_kill_loses_a_score_or_has_it_measured_twice(
     plain: Path, here: InProcess, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -154,6 +156,7 @@ def test_no_kill_loses_a_score_or_has_it_measured_twice(
         assert content(Dataset(moment)) == undisturbed
 
 
+@pytest.mark.long
 def test_only_what_a_decision_keeps_then_the_rest(dataset: Dataset, here: InProcess) -> None:
     root = dataset.storage.local()
     decide(dataset, {}, "all")
@@ -175,6 +178,7 @@ def test_only_what_a_decision_keeps_then_the_rest(dataset: Dataset, here: InProc
     assert sorted(here.stored) == sorted(rows(dataset))
 
 
+@pytest.mark.long
 def test_scores_of_another_model_are_measured_again_and_decisions_know(dataset: Dataset, here: InProcess) -> None:
     spec = job(dataset.storage.local(), **MOTION)
     score(spec)
@@ -223,6 +227,7 @@ def test_clips_that_cannot_be_scored_say_why_and_are_tried_again(
     assert dataset.clips()["motion_coarse_error"].null_count == len(rows(dataset))
 
 
+@pytest.mark.long
 def test_a_video_that_kills_its_worker_does_not_fail_those_in_its_batch(
     here: InProcess, dataset: Dataset, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -271,6 +276,7 @@ def test_curate_names_the_command_that_adds_what_a_dataset_lacks(dataset: Datase
         curate(spec.model_copy(update={"clips": spec.clips.model_copy(update={"max": 5.0})}))
 
 
+@pytest.mark.long
 def test_a_dataset_on_an_object_store(dataset: Dataset, here: InProcess, s3: Any) -> None:
     s3.put(dataset.storage.root, "films/scored", recursive=True)
     result = clipmill("score", "s3://films/scored", "--set", "scores.motion=coarse")

@@ -72,6 +72,7 @@ def root(tmp_path_factory):
     return root
 
 
+@pytest.mark.long
 def test_an_object_that_is_three_times_as_fast_scores_about_three_times_the_motion(root):
     old, new = clips_of(root / "old"), clips_of(root / "new")
     assert old["fast"]["motion_coarse"] < 2 * old["yellow"]["motion_coarse"]
@@ -91,6 +92,7 @@ def test_a_small_drawing_is_neither_blurry_nor_damaged(root):
     assert max(row["block_damage"] for row in new.values()) < 0.5
 
 
+@pytest.mark.long
 def test_a_dataset_keeps_its_versions_until_it_is_asked_for_others(root, tmp_path):
     out, before = shutil.copytree(root / "old", tmp_path / "out"), clips_of(root / "old")
     write_square(tmp_path / "added.mp4", speed_px=2, change=lambda frame: frame.swapaxes(0, 1).copy())
@@ -109,6 +111,7 @@ def test_a_dataset_keeps_its_versions_until_it_is_asked_for_others(root, tmp_pat
     assert copies(renewed) == copies(new)
 
 
+@pytest.mark.long
 def test_a_merge_of_both_versions_says_so_and_finds_the_copies_between_them(root, tmp_path, capsys):
     old = shutil.copytree(root / "old", tmp_path / "old")
     write_square(tmp_path / "mirrored.mp4", speed_px=3, change=lambda frame: frame[:, ::-1].copy())

@@ -18,7 +18,10 @@ def stages(addresses, clips_per_s=8):
     return [source, replace(captions, asks_server=True, servers=addresses, on_cpus=None), writer]
 
 
-@pytest.mark.parametrize(("addresses", "clips_per_s", "actors"), [(1, 2, [1]), (4, 4, [4]), (1, 60, range(12, 24))])
+@pytest.mark.parametrize(
+    ("addresses", "clips_per_s", "actors"),
+    [(1, 2, [1]), (4, 4, [4]), pytest.param(1, 60, range(12, 24), marks=pytest.mark.long)],
+)
 def test_actors_follow_the_addresses_and_the_throughput_behind_a_load_balancer(addresses, clips_per_s, actors):
     with simulated([Node(64)]) as world:
         servers = world.card(world.all_nodes[0], 0)

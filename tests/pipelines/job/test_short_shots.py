@@ -102,6 +102,7 @@ def test_saved_filters_stay_and_the_summary_names_those_that_drop_new_clips(here
     assert "The filters drop 2 of the new ones (too short)" in run(LOWER)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("after", [1, *range(2, 30, 3)])
 def test_a_killed_run_resumes(here, after):
     def lower():
@@ -122,6 +123,7 @@ def test_a_video_that_fails_keeps_its_clips_and_is_tried_again(here):
     check_complete()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_large", [False, True])
 def test_a_merged_dataset_gets_them_at_the_next_merge(here, is_large):
     with table_sizes(rows_per_file=1, small_files=0) if is_large else table_sizes():

@@ -42,6 +42,7 @@ def test_one_bad_node_or_gpu_costs_nothing_and_is_named(fault, words):
     assert [node.name[:5] for node in job.usage.nodes if node.set_aside or node.failures] == ["node1"]
 
 
+@pytest.mark.long
 def test_a_job_with_a_bad_gpu_keeps_the_rate_of_its_healthy_ones():
     with simulated([Node(16, 4, 40, broken={("work", 0)})]) as world:
         world.run([world.job(stages_of(MODELS))], videos("short", 0.05), 400)
@@ -168,6 +169,7 @@ def test_random_combinations_of_faults_lose_nothing(seed):
     assert_nothing_is_lost(world, items)
 
 
+@pytest.mark.long
 def test_a_lone_job_has_the_cluster_and_shares_it_while_another_runs():
     nodes, items = [Node(8, 4, 40), Node(8, 4, 40)], videos("short", 0.05)
     with simulated(nodes) as world:

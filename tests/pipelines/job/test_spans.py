@@ -103,6 +103,7 @@ def test_spans_may_overlap_repeat_and_lie_outside(tmp_path: Path, video: Path) -
     assert (sum(end - start for start, end, _ in whole), {each[2] for each in whole}) == (pytest.approx(12), {"one"})
 
 
+@pytest.mark.long
 def test_a_changed_row_is_curated_again_and_an_earlier_release_keeps_its_clips(tmp_path: Path, video: Path) -> None:
     said: list[str] = []
     header = "uri,start,end,caption,n\n"
@@ -152,6 +153,7 @@ def test_a_rule_on_a_column_that_no_input_has_is_refused_before_work(tmp_path: P
     assert not (tmp_path / "out").exists()
 
 
+@pytest.mark.long
 def test_a_sidecars_caption_is_compared_with_the_frames(tmp_path: Path, video: Path) -> None:
     (tmp_path / "in").mkdir()
     shutil.copy(video, tmp_path / "in/a.mp4")

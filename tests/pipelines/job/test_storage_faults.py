@@ -20,6 +20,7 @@ from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job, rows, write_short_films
 
 
+@pytest.mark.long
 def test_a_busy_object_store_costs_time_and_nothing_else(s3: Any, s3_faults: Faults, tmp_path: Path) -> None:
     """It is input and output of a job, whose dataset is the same, byte by byte, as on a disk."""
     films = write_short_films(tmp_path / "films", 3)
@@ -51,6 +52,7 @@ def test_a_busy_object_store_costs_time_and_nothing_else(s3: Any, s3_faults: Fau
     assert s3.find("films/out") == listing
 
 
+@pytest.mark.long
 def test_a_disk_that_fills_up_ends_the_job_and_space_carries_it_on(tmp_path: Path) -> None:
     disk = tmp_path / "disk"
     disk.mkdir()

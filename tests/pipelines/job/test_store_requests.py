@@ -42,6 +42,7 @@ def by_another_process(storage, name, data):
     storage.fs.pipe_file(storage.path(name), data)
 
 
+@pytest.mark.long
 def test_a_video_takes_two_uploads_and_an_export_few(storage, requests, tmp_path):
     videos = write_short_films(tmp_path / "videos", 10)
     with in_process():

@@ -47,6 +47,7 @@ def test_the_nodes_and_their_load_are_read_from_rays_dashboard(ray_cluster: Clus
     assert (_busy(usage, "CPU"), _busy(usage, "GPU")) == (5.0, 0.5), "what a placement group reserves is not free"
 
 
+@pytest.mark.quick
 def test_a_job_is_submitted_followed_and_done(
     ray_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

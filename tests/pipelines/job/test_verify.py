@@ -50,9 +50,9 @@ def test_a_job_whose_segments_went_elsewhere_fails(whole, tmp_path, monkeypatch)
 @pytest.mark.parametrize(
     ("pattern", "keep_bytes", "words"),
     [
-        ("media/*.tar", None, "are missing or cut off"),
+        pytest.param("media/*.tar", None, "are missing or cut off", marks=pytest.mark.long),
         ("media/*.tar", 600, "are missing or cut off"),
-        ("clips/*.parquet", None, "clips/ lacks the rows of 3 clips"),
+        pytest.param("clips/*.parquet", None, "clips/ lacks the rows of 3 clips", marks=pytest.mark.long),
         ("sources/*.parquet", None, "sources/ lacks the rows of 3 of the videos"),
     ],
 )

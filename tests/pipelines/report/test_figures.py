@@ -6,6 +6,8 @@ import pytest
 
 from pipelines.report.figures import clock, count, marks, percent, size, value
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize(
     ("seconds", "shown"),

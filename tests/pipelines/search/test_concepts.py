@@ -152,6 +152,7 @@ def test_words_and_images_are_embedded_once_and_the_column_is_what_a_search_find
     assert len(list(out.glob("concepts/cab/*"))) == 1  # of the words
 
 
+@pytest.mark.long
 def test_a_spec_defines_it_and_a_merge_scores_all_parts_with_all_examples(out, videos, tmp_path):
     defined = {"concepts": {"cab": {"text": "a car"}}, "decision": {"rules": {"cab": {"min": 0.15}}}}
     later = curate(job(videos / "later", tmp_path / "later", **EMBEDDED, **defined)).storage.local()
@@ -168,6 +169,7 @@ def test_a_spec_defines_it_and_a_merge_scores_all_parts_with_all_examples(out, v
         job(videos, tmp_path / "plain", **SETTINGS, **defined)
 
 
+@pytest.mark.long
 def test_partitions_give_the_values_of_one_job(out, videos, tmp_path):
     run(out, "cab", "--text", "a car")
     first, defined = str(videos / "first"), EMBEDDED | {"concepts": {"cab": {"text": "a car"}}}
@@ -179,6 +181,7 @@ def test_partitions_give_the_values_of_one_job(out, videos, tmp_path):
     assert by_video(whole, "cab") == pytest.approx(by_video(out, "cab"), abs=1e-3)
 
 
+@pytest.mark.long
 def test_an_example_follows_a_split_and_a_join_and_goes_with_its_video(out):
     clips, ids = clipmill.open(out), by_video(out, "clip_id")
     clips.concept("hero", yes=[ids["rabbit"]], no=[ids["taxi"]], progress=False)
@@ -199,6 +202,7 @@ def test_an_example_follows_a_split_and_a_join_and_goes_with_its_video(out):
     assert "neither words nor an example" in run(out, "hero", exit_code=2)
 
 
+@pytest.mark.long
 def test_a_large_dataset_is_scored_file_by_file_and_other_decisions_stay(tmp_path):
     root = in_files(topic_job(tmp_path / "topics"), 10)
     with table_sizes(10, small_files=2):
@@ -212,6 +216,7 @@ def test_a_large_dataset_is_scored_file_by_file_and_other_decisions_stay(tmp_pat
         assert export(str(root), "sharp")["clips"] == kept
 
 
+@pytest.mark.long
 def test_a_dataset_whose_job_was_interrupted_loses_no_clip_to_a_concept(out, videos):
     spec = job(videos / "later", out, **EMBEDDED)
     with patch("pipelines.job.closing.compact", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):

@@ -106,7 +106,7 @@ def assert_agrees(finder: Finder, question: Question = WEST, within: ClipSet | N
     return found.places
 
 
-@pytest.mark.parametrize("by_cosine", [False, True])
+@pytest.mark.parametrize("by_cosine", [pytest.param(False, marks=pytest.mark.long), True])
 def test_the_index_finds_what_the_exact_search_does_also_among_few_clips(made, by_cosine):
     finder, question = finder_of(made), Question("west", without=["east"], by_cosine=by_cosine)
     assert_agrees(finder, question)
@@ -228,6 +228,7 @@ def test_on_an_object_store_the_index_is_stored_there(made, s3_bucket):
     assert set(storage.list(index.FOLDER)) == indexes(made)
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ray")
 def test_a_cluster_builds_the_index_and_searches_it(made, root, ray_cluster, monkeypatch):
     shutil.rmtree(root / "cache/search")

@@ -77,6 +77,7 @@ def check(clips, name, number, text):
         assert where(f">{number}") == ids(clips) - kept("keep", max=number)
 
 
+@pytest.mark.long
 @examples(60)
 @given(st.sampled_from(COLUMNS), st.booleans(), st.sampled_from(NUMBERS) | st.floats(0, 70), st.sampled_from(TEXTS))
 def test_conditions_and_rules_agree_on_any_column(selections, name, crop, number, text):

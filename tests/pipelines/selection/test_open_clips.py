@@ -68,7 +68,7 @@ def run(*arguments):
 # --- an open selection ---
 
 
-@pytest.mark.parametrize("name", ["default", "other"])
+@pytest.mark.parametrize("name", ["default", pytest.param("other", marks=pytest.mark.long)])
 def test_a_dropped_clip_is_not_shipped(root, name, tmp_path):
     clipmill.open(root).decide(TALL, name)
     kept = clipmill.open(root, name)
@@ -203,6 +203,7 @@ def test_a_pickled_selection_is_its_recipe(root):
     assert len(data) < 2000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["spawn", "fork"])
 def test_a_data_loader_reads_a_selection(root, method):
     from torch.utils.data import DataLoader
@@ -296,6 +297,7 @@ for number in range(int(sys.argv[2]), 8, 2):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("on_store", [False, True])
 def test_processes_and_threads_that_save_at_once_lose_no_choice(root, on_store, request):
     place = str(root)

@@ -87,7 +87,7 @@ def test_a_percentage_refers_to_the_selection_before_it(clips):
     assert ids(halved) != ids(clips.filter({"motion.coarse": {"drop_lowest": "50%"}}).where("source_uri~film 1"))
 
 
-@pytest.mark.parametrize("rows_per_file", [None, 7])
+@pytest.mark.parametrize("rows_per_file", [None, pytest.param(7, marks=pytest.mark.long)])
 def test_a_decision_selects_and_compares_by_id_after_its_clips_have_moved(clips, rows_per_file):
     root = clips.dataset.storage.root
     clips.decide(FIXED, "first")

@@ -18,6 +18,7 @@ from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.fake_ray import FakeRay
 
+pytestmark = pytest.mark.quick
 HERE = "https://clips.example"
 
 

@@ -2,8 +2,12 @@
 
 from pathlib import Path
 
+import pytest
+
 from curation.fetch.input_policy import InputPolicy
 from pipelines.service.form import fields, folders, sections
+
+pytestmark = pytest.mark.quick
 
 
 def test_every_field_says_what_it_does() -> None:

@@ -58,8 +58,14 @@ OPERATIONS = [
 
 @pytest.mark.hypothesis
 @pytest.mark.usefixtures("trainer_in_process")
-@pytest.mark.parametrize("mode", ["positive", "negative"])
-@pytest.mark.parametrize(("method", "path"), OPERATIONS)
+@pytest.mark.parametrize(
+    ("method", "path", "mode"),
+    [
+        pytest.param(method, path, mode, marks=pytest.mark.long if (path, mode) == ("/api/health", "positive") else ())
+        for method, path in OPERATIONS
+        for mode in ("positive", "negative")
+    ],
+)
 def test_the_interface_keeps_to_its_description(
     interface: schemathesis.BaseSchema, method: str, path: str, mode: str
 ) -> None:

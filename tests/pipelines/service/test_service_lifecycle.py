@@ -18,6 +18,8 @@ from pipelines.spec.changes import resolve
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import LOCAL, Service, refused
 
+pytestmark = pytest.mark.quick
+
 
 def test_a_job_from_its_submission_to_its_end(service: Service) -> None:
     answer = service.submit("films-1")

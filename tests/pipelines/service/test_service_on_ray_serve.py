@@ -37,6 +37,7 @@ def token(tmp_path: Path) -> str:
     return TokenStore(tmp_path / "tokens.json").make("ann", "submit")
 
 
+@pytest.mark.long
 def test_a_job_over_http_with_a_token(
     token: str, address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,7 +14,7 @@ from tests.pipelines.service.service_rig import Rig
 from tests.pipelines.service.stepped_service import Service, exported_job
 from tests.pipelines.service.test_service_runs import RUN
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]  # wall seconds on a busy machine
+pytestmark = pytest.mark.timeout(1500)  # wall seconds on a busy machine
 
 
 def wait_until(rig: Rig, run: str, is_reached: Callable[[], object]) -> None:

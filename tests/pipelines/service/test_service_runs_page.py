@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.usefixtures("trainer_in_proc
 PATIENCE_MS = 120_000
 
 
+@pytest.mark.long
 def test_a_recipe_is_edited_checked_and_queued(tmp_path: Path, browser: Browser) -> None:
     service = Service(tmp_path, FakeRay())
     exported_job(service)

@@ -16,6 +16,8 @@ from pipelines.commands.spec import TEMPLATE, command
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.units import seconds, size_bytes, write_bytes, write_seconds
 
+pytestmark = pytest.mark.quick
+
 INPUT: dict[str, Any] = {"input": {"uris": ["films"]}}
 
 

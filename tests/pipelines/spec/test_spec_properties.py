@@ -13,6 +13,7 @@ from pipelines.spec import SpecError, parse_spec
 from pipelines.spec.spec_template import TEMPLATE
 from tests.any_data import ANY, paths, put
 
+pytestmark = pytest.mark.quick
 _SECONDS = st.one_of(st.integers(1, 90).map("{} s".format), st.integers(1, 3).map("{} min".format))
 _SPECS = st.fixed_dictionaries(
     {"input": st.fixed_dictionaries({"uris": st.lists(st.text("abc/%.*é ", min_size=1), min_size=1, max_size=3)})},

@@ -93,6 +93,7 @@ def test_a_clip_with_audio_is_kept_before_longer_mute_ones(tmp_path: Path, monke
     assert [kept[f"{source}-0"] for source in SOURCES] == [audible, None, audible, audible]
 
 
+@pytest.mark.long
 def test_sources_that_come_later_give_the_same_dataset(tmp_path: Path) -> None:
     spec = job()
     whole = stored(work(tmp_path / "whole", SOURCES, spec))
@@ -186,6 +187,7 @@ def test_a_removal_changes_only_the_clips_that_named_the_removed_one(tmp_path, m
     assert changed == {name for name, row in before.items() if row["nearest_clip"] == removed}
 
 
+@pytest.mark.long
 def test_a_default_job_finds_rescaled_and_letterboxed_copies(tmp_path: Path) -> None:
     (tmp_path / "videos").mkdir()
     frames = film_frames("bikes.mp4", 240)

@@ -96,6 +96,7 @@ def root(original: Path, tmp_path: Path) -> Path:
     return Path(shutil.copytree(original, tmp_path / "data"))
 
 
+@pytest.mark.long
 def test_new_videos_go_into_new_files_and_only_the_file_of_their_copy_is_rewritten(root: Path, tmp_path: Path) -> None:
     before = stamps(root)
     add(root, range(VIDEOS, VIDEOS + 2))
@@ -110,7 +111,9 @@ def test_new_videos_go_into_new_files_and_only_the_file_of_their_copy_is_rewritt
         assert rows(root) == rows(tmp_path / "small")
 
 
-@pytest.mark.parametrize("after", [3, 8, 11])
+@pytest.mark.parametrize(
+    "after", [3, pytest.param(8, marks=pytest.mark.long), pytest.param(11, marks=pytest.mark.long)]
+)
 def test_a_killed_growth_resumes_to_the_same_files(root: Path, tmp_path: Path, after: int) -> None:
     whole = Path(shutil.copytree(root, tmp_path / "whole"))
     add(whole, range(50, 51), copy_of=3)
@@ -153,6 +156,7 @@ def never_whole() -> Iterator[None]:
         yield
 
 
+@pytest.mark.long
 def test_remove_reads_no_whole_table_and_renews_the_card(root: Path) -> None:
     decide(dataset := add(root, range(VIDEOS, VIDEOS + 2)), {}, "all")  # it is still large after the removal
     export(dataset, "all")
@@ -176,6 +180,7 @@ def test_the_kept_clips_to_score_are_found_in_whichever_file_they_are(root: Path
     assert unscored.left_out["undecided"] == CLIPS
 
 
+@pytest.mark.long
 def test_a_table_that_is_out_of_order_keeps_its_rows_when_it_is_small_again(root: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
         dataset = add(root, range(VIDEOS, VIDEOS + 3))
@@ -188,6 +193,7 @@ def test_a_table_that_is_out_of_order_keeps_its_rows_when_it_is_small_again(root
     assert len(rows(root)[1]) == CLIPS * 8
 
 
+@pytest.mark.long
 def test_a_merge_reads_only_the_files_that_its_parts_have_gained(
     root: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -214,6 +220,7 @@ def test_a_merge_reads_only_the_files_that_its_parts_have_gained(
     assert Dataset(merged).clips()["rating"].drop_null().to_pylist() == [1.0]
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ray")
 @pytest.mark.usefixtures("ray_cluster")
 def test_tasks_write_the_same_tables(root: Path, tmp_path: Path) -> None:

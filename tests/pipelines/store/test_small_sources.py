@@ -72,6 +72,7 @@ def check(dataset: Dataset, numbers: Iterable[int]) -> None:
     assert {row["media_file"] for row in rows.values()} == set(dataset.storage.list("media"))
 
 
+@pytest.mark.long
 def test_many_small_sources_are_few_files_and_a_new_one_changes_few_of_them(tmp_path: Path) -> None:
     dataset = add(tmp_path / "data", range(60))
     check(dataset, range(60))
@@ -87,6 +88,7 @@ def test_many_small_sources_are_few_files_and_a_new_one_changes_few_of_them(tmp_
     assert files(tmp_path / "data") == files(tmp_path / "at once")
 
 
+@pytest.mark.long
 def test_no_kill_loses_a_clip(tmp_path: Path) -> None:
     """Killed at every change to the dataset, before it or after it, and run again."""
     out, moments = tmp_path / "out", tmp_path / "moments"
@@ -110,6 +112,7 @@ def test_no_kill_loses_a_clip(tmp_path: Path) -> None:
         assert files(moment) == undisturbed
 
 
+@pytest.mark.long
 def test_what_an_earlier_release_stored_is_moved_only_for_a_new_neighbour(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -154,6 +157,7 @@ def test_a_disk_without_room_for_both_keeps_the_files_as_they_are(
     check(dataset, range(5))
 
 
+@pytest.mark.long
 def test_a_small_source_costs_an_object_store_one_request(s3: object, monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[str] = []
     read = Storage.read
@@ -163,6 +167,7 @@ def test_a_small_source_costs_an_object_store_one_request(s3: object, monkeypatc
     check(dataset, range(6))
 
 
+@pytest.mark.long
 def test_with_the_layout_append_new_sources_leave_the_packed_files_alone(tmp_path: Path) -> None:
     Storage(tmp_path).write("job.yaml", b"{decision: {name: default}, shards: {layout: append}}")
     before = set(add(tmp_path, range(40)).storage.list("media"))

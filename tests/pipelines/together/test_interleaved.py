@@ -48,6 +48,7 @@ def videos_in_shards(out):
     return sorted(frames[0][0] for _, frames, *_ in in_shards(out))
 
 
+@pytest.mark.long
 def test_a_clip_that_is_split_and_exported_during_the_question_is_removed_whole(out):
     parts = []
 
@@ -78,7 +79,7 @@ def test_a_video_that_is_removed_while_an_export_writes_does_not_stay_in_its_sha
     assert files_with(out, [removed.encode()]) == {"removed.jsonl"}
 
 
-@pytest.mark.parametrize("where", ["out", "all"])
+@pytest.mark.parametrize("where", ["out", pytest.param("all", marks=pytest.mark.long)])
 def test_prune_deletes_only_what_is_dropped_both_before_and_after_its_question(out, where):
     of_video(out, 0).drop()
     of_video(out, 1).drop()
@@ -105,9 +106,12 @@ def test_prune_stops_if_another_decision_came_to_keep_its_clips_during_the_quest
     "change",
     [
         lambda out: CliRunner().invoke(main, ["score", str(out)], catch_exceptions=False),
-        lambda out: CliRunner().invoke(main, ["curate", "--add", "-o", str(out)], catch_exceptions=False),
-        lambda out: clipmill.score(out, progress=False),
-        lambda out: clipmill.curate([], out, add=True, progress=False),
+        pytest.param(
+            lambda out: CliRunner().invoke(main, ["curate", "--add", "-o", str(out)], catch_exceptions=False),
+            marks=pytest.mark.long,
+        ),
+        pytest.param(lambda out: clipmill.score(out, progress=False), marks=pytest.mark.long),
+        pytest.param(lambda out: clipmill.curate([], out, add=True, progress=False), marks=pytest.mark.long),
     ],
 )
 def test_a_job_goes_by_the_spec_that_is_stored_when_its_turn_comes(out, change, monkeypatch):
@@ -128,7 +132,9 @@ def tag_by_command(out):
     assert not CliRunner().invoke(main, ["edit", "tag", str(out), "seen", "--where", "duration_s>0"]).exit_code
 
 
-@pytest.mark.parametrize("tag", [tag_by_command, lambda out: clipmill.open(out).tag("seen")])
+@pytest.mark.parametrize(
+    "tag", [tag_by_command, pytest.param(lambda out: clipmill.open(out).tag("seen"), marks=pytest.mark.long)]
+)
 def test_an_edit_selects_its_clips_when_its_turn_comes(out, tag, monkeypatch):
     lock = transactions._choices_locked
 

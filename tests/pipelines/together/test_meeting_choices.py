@@ -72,6 +72,7 @@ def test_an_interrupted_merge_exports_nothing_that_a_part_has_dropped(part, monk
             refused()
 
 
+@pytest.mark.long
 def test_prune_spares_what_a_merged_dataset_keeps_and_a_copy_of_the_part_leaves_that_alone(part, tmp_path):
     spared, pruned, *_ = ids(part)
     clipmill.open(str(part))[:2].drop()
@@ -93,6 +94,7 @@ def test_prune_spares_what_a_merged_dataset_keeps_and_a_copy_of_the_part_leaves_
     assert not Dataset(str(part)).storage.exists("media/part-00000.tar")
 
 
+@pytest.mark.long
 def test_a_part_that_is_renamed_in_a_copy_of_the_folder_does_not_bring_in_its_original(tmp_path):
     original, copy = tmp_path / "original", tmp_path / "copy"
     merge([str(dataset(original / "a", 1))], str(original / "all"), Options())

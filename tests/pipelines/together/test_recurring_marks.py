@@ -40,6 +40,7 @@ def uncropped(out):
     return {name for name, box in boxes.items() if box.left < LOGO[2] - 20 and box.top + box.height > LOGO[1] + 10}
 
 
+@pytest.mark.long
 def test_a_job_applies_a_certain_mark_where_the_search_has_missed_it(curated):
     stored = Dataset(curated).clips(["source_uri", "overlay_boxes"]).to_pylist()
     assert {Path(row["source_uri"]).stem for row in stored if not row["overlay_boxes"]} == {"faint", "plain"}
@@ -63,6 +64,7 @@ def test_a_rerun_does_not_apply_again_what_a_person_has_undone(curated, out):
     assert uncropped(out) == {"faint", "plain"}
 
 
+@pytest.mark.long
 def test_an_added_video_gets_the_mark_and_a_removed_one_leaves_it(curated, out, tmp_path):
     write_video(tmp_path / "later.mp4", "carphone_pristine.mp4", 5, FAINT)
     curate(tmp_path / "later.mp4", out, add=True)
@@ -75,6 +77,7 @@ def test_an_added_video_gets_the_mark_and_a_removed_one_leaves_it(curated, out, 
     assert not (out / FILE).exists()
 
 
+@pytest.mark.long
 def test_a_mark_stays_applied_in_a_merge_and_can_be_dismissed_there(curated, tmp_path):
     run("merge", curated, "-o", merged := tmp_path / "merged")
     assert uncropped(merged) == {"plain"}
@@ -100,6 +103,7 @@ def test_a_job_says_where_it_sees_only_a_partition(curated, tmp_path):
         assert "learned from this partition alone" in run("curate", *options)
 
 
+@pytest.mark.long
 def test_a_job_says_when_a_mark_is_missed_in_too_many_videos(out, tmp_path, monkeypatch):
     monkeypatch.setattr("pipelines.choices.review.marks._MOST_MARKED", 0)
     write_video(tmp_path / "later.mp4", "carphone_pristine.mp4", 5, FAINT)

@@ -82,6 +82,7 @@ def shard_sample(out):
     return frames, json.loads(files["json"])
 
 
+@pytest.mark.long
 def test_the_shards_hold_the_frames_after_the_title_and_say_which_they_are(curated):
     (clip,) = kept(curated)
     frames, about = shard_sample(curated)
@@ -166,6 +167,7 @@ def test_an_export_quotes_only_the_words_that_it_holds(out):
     assert about["transcript_words"][0]["start_s"] == pytest.approx(3.0 - clip.clean_start_s)
 
 
+@pytest.mark.long
 def test_a_manual_trim_narrows_the_automatic_one_or_replaces_it(out):
     clips = kept(out)
     (clip,) = clips
@@ -182,7 +184,7 @@ def test_a_manual_crop_does_not_bring_the_title_back(out):
     assert kept(out)[0].delivery == clip.delivery
 
 
-@pytest.mark.parametrize(("at_s", "parts"), [(3.0, 2), (1.0, 1)])
+@pytest.mark.parametrize(("at_s", "parts"), [pytest.param(3.0, 2, marks=pytest.mark.long), (1.0, 1)])
 def test_no_part_of_a_split_clip_is_delivered_with_the_title(out, at_s, parts):
     (clip,) = kept(out)
     clipmill.open(out).split_clip(clip.clip_id, at_s)
@@ -192,6 +194,7 @@ def test_no_part_of_a_split_clip_is_delivered_with_the_title(out, at_s, parts):
     assert not shows_title(np.concatenate(delivered)).any()
 
 
+@pytest.mark.long
 def test_a_trainer_gets_the_same_frames_and_a_dropped_piece_leaves_the_title_out(out):
     dataset, order = kept(out).dataset, Order("musubi-tuner", lengths=(17,), caption="none", trigger="any")
     plan = preview(dataset, order)
@@ -202,6 +205,7 @@ def test_a_trainer_gets_the_same_frames_and_a_dropped_piece_leaves_the_title_out
     assert not any(shows_title(each.frames()).any() for each in kept(out))
 
 
+@pytest.mark.long
 def test_a_merge_and_the_removal_of_another_video_keep_the_trim(out, tmp_path):
     (clip,), (frames, _) = kept(out), shard_sample(out)
     other, merged = tmp_path / "b.mp4", tmp_path / "merged"

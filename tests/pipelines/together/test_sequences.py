@@ -597,6 +597,7 @@ def first_datasets(videos, original):
     return original
 
 
+@pytest.mark.long
 def test_choices_about_a_video_reach_its_later_clips_and_a_merge_and_go_with_its_removal(videos, tmp_path):
     with in_process():
         steps = Sequences(videos, first_datasets(videos, tmp_path / "original"), tmp_path / "copy")
@@ -612,6 +613,7 @@ def test_choices_about_a_video_reach_its_later_clips_and_a_merge_and_go_with_its
             steps.check_nothing_is_left(name, steps.path(name))
 
 
+@pytest.mark.long
 def test_a_confirmed_mark_reaches_later_clips_and_a_merge_where_it_can_be_dismissed(videos, tmp_path):
     with in_process():
         steps = Sequences(videos, first_datasets(videos, tmp_path / "original"), tmp_path / "copy")
@@ -670,6 +672,7 @@ def test_held_versions_outlast_a_prune_a_merge_and_a_move_but_not_a_removal(vide
             steps.check_nothing_is_left(name, steps.path(name))
 
 
+@pytest.mark.long
 @pytest.mark.hypothesis
 @pytest.mark.timeout(4 * 3600 if os.environ.get("HYPOTHESIS_PROFILE") == "long" else 1200)
 @pytest.mark.parametrize("size", SIZES)

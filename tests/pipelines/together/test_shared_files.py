@@ -28,6 +28,7 @@ def part(tmp_path):
     return tmp_path / "part"
 
 
+@pytest.mark.long
 def test_a_removal_spares_the_clips_that_only_a_merged_dataset_still_reads(part, tmp_path):
     merged = clipmill.merge(part, tmp_path / "all", progress=False)
     (staying,), (removed,) = merged.where(source="0.mp4"), merged.where(source="1.mp4")

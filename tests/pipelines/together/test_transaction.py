@@ -146,10 +146,10 @@ def decide(root):
 @pytest.mark.parametrize(
     "command",
     [
-        decide,
+        pytest.param(decide, marks=pytest.mark.long),
         lambda root: clipmill.open(root).tag("seen"),
-        lambda root: export(str(root), "default"),
-        join_stars,
+        pytest.param(lambda root: export(str(root), "default"), marks=pytest.mark.long),
+        pytest.param(join_stars, marks=pytest.mark.long),
     ],
     ids=["decide", "edit", "export", "join"],
 )

@@ -9,6 +9,7 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.trainers._template import Piece, Template
 from pipelines.trainers.target import LTX_2, MINIMAX_H3, WAN
 
+pytestmark = pytest.mark.quick
 CLIP = {"duration_s": 10.0, "width": 640, "height": 360}
 STATIC = {"camera": "static", "camera_confidence": 0.97}
 PAN = {"camera": "horizontal", "camera_confidence": 0.97, "flow_dx": 0.8}

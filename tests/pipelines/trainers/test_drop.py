@@ -25,7 +25,15 @@ def times(plan: ExportPlan, source: str) -> list[tuple[float, int]]:
     return sorted((clip.row["start_s"] + each.start / 16, each.frames) for clip in clips for each in clip.stretches)
 
 
-@pytest.mark.parametrize(("fps", "number", "trim_s"), [(25, 0, 0), (10, 1, 0), (30, 2, 0), (25, 1, 0.36)])
+@pytest.mark.parametrize(
+    ("fps", "number", "trim_s"),
+    [
+        (25, 0, 0),
+        pytest.param(10, 1, 0, marks=pytest.mark.long),
+        (30, 2, 0),
+        pytest.param(25, 1, 0.36, marks=pytest.mark.long),
+    ],
+)
 def test_only_the_dropped_piece_goes_and_undo_brings_it_back(
     tmp_path: Path, fps: int, number: int, trim_s: float
 ) -> None:

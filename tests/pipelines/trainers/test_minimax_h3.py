@@ -60,7 +60,7 @@ def captions(folder: Path) -> list[str]:
     return [path.read_text() for path in sorted(folder.glob("*/*.txt"))]
 
 
-@pytest.mark.parametrize("fps", [24, 25, 30, 60])
+@pytest.mark.parametrize("fps", [pytest.param(24, marks=pytest.mark.long), 25, 30, 60])
 def test_audio_begins_with_its_frames_in_every_piece_and_lasts_as_long(tmp_path: Path, fps: int) -> None:
     export_for(dataset_of(tmp_path / "data", fps, audio_s=10.3), order(), tmp_path / "out")
     paths = sorted((tmp_path / "out").glob("64x64x124/*.mp4"))

@@ -21,6 +21,7 @@ from pipelines.trainers import sizes
 from pipelines.trainers._shared_sizes import Shape, Sizing
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.run import Order, export_for, preview
+from tests.sweeps import with_long
 from tests.synthetic import Row, make_dataset, mp4
 
 DOZEN = [
@@ -67,7 +68,7 @@ def lost(clip: sizes.Size, size: sizes.Size) -> float:
     return 1 - math.prod(Box(0, 0, *clip).middle(size).size) / math.prod(clip)
 
 
-@pytest.mark.parametrize("trainer", [name for name in TRAINERS if name != "folder"])
+@pytest.mark.parametrize("trainer", with_long([name for name in TRAINERS if name != "folder"], "diffusion-pipe"))
 def test_no_clip_of_a_dozen_mixed_videos_loses_over_a_tenth(dozen: Dataset, trainer: str) -> None:
     plan = preview(dozen, Order(trainer, "all"))
     assert len(plan.clips) == 11

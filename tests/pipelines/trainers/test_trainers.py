@@ -113,7 +113,9 @@ def test_films_of_nearly_one_shape_share_a_size() -> None:
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
-@pytest.mark.parametrize(("model", "rate", "has_audio"), [("ltx-2", 25, True), ("wan", 16, False)])
+@pytest.mark.parametrize(
+    ("model", "rate", "has_audio"), [pytest.param("ltx-2", 25, True, marks=pytest.mark.long), ("wan", 16, False)]
+)
 def test_simpletuner_gets_the_rate_that_it_assumes_and_audio_for_ltx_2(
     tmp_path: Path, model: str, rate: int, has_audio: bool
 ) -> None:

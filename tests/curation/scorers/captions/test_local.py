@@ -50,7 +50,7 @@ def test_all_roles_share_one_model_and_encode_each_frame_once(smolvlm: Path) -> 
     assert clip.row["caption_flaw"] in ("cut_off", "nonsense")
 
 
-@pytest.mark.parametrize("make", [tiny_vlm.smolvlm, tiny_vlm.qwen3_vl])
+@pytest.mark.parametrize("make", [pytest.param(tiny_vlm.smolvlm, marks=pytest.mark.long), tiny_vlm.qwen3_vl])
 def test_a_caption_depends_on_its_clip_and_not_on_its_batch(make: Any, tmp_path: Path) -> None:
     model, frames = (
         load(choices(make(tmp_path), prompts={"caption_short": "w1"})["short"]),

@@ -9,6 +9,7 @@ from curation.scorers.captions import chat_api
 from curation.scorers.captions.chat import ChatCaptioner, Question
 from tests.chat_server import MODEL, ChatServer, said, serving
 
+pytestmark = pytest.mark.quick
 REASONING = ["No", " roof", ", so", " yes", "."]
 
 
