@@ -28,7 +28,7 @@ from pipelines.job.resources.demands import Pool
 from pipelines.job.resources.nodes import RayNode, largest, total
 from pipelines.job.resources.placement import Footprint
 from pipelines.job.resources.share import Share, shares
-from tests.benchmarks.gpu_costs import Node
+from tests.benchmarks.clusters.gpu_costs import Node
 from workers.card import Reserved
 from workers.on_ray import Scored
 from workers.wire import Size

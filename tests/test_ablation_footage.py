@@ -5,8 +5,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.benchmarks.ablation_results import compare, verdicts
-from tests.benchmarks.ablation_sets import SETS
+from tests.benchmarks.studies.ablation_results import compare, verdicts
+from tests.benchmarks.studies.ablation_sets import SETS
 
 SEEDS, SAMPLES = 3, 96
 NOTHING = "no difference is shown."

@@ -13,8 +13,8 @@ import pytest
 
 import clipmill
 from tests.benchmarks.__main__ import programs
-from tests.benchmarks.grown_dataset import grow
 from tests.benchmarks.harness import file_hash, of_command
+from tests.benchmarks.large_datasets.grown_dataset import grow
 from tests.large_models import pull
 from tests.media import Join, Shot, make_film
 from tests.media.sounds import SENTENCES, speech, video_with
@@ -229,11 +229,13 @@ def test_a_benchmark_runs(command, inputs, tmp_path):
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     if {"VIDEOS", "DATASET"}.intersection(arguments):
         environment["CLIPMILL_BENCHMARK_LISTS"] = str(inputs.root)
-    program = [sys.executable, "-m", f"tests.benchmarks.{name}", *map(inputs.path, arguments)]
+    (module,) = [each.module for each in programs() if each.name == name]
+    program = [sys.executable, "-m", module, *map(inputs.path, arguments)]
     done = subprocess.run(program, cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert SMOKE_RUNS[command] in done.stdout, done.stdout + done.stderr
     assert done.returncode == 0, done.stderr
 
 
 def test_every_benchmark_has_a_smoke_run():
-    assert set(programs()) == {command.split()[0] for command in SMOKE_RUNS}
+    """The manual calls a benchmark by its name alone, so no two folders have the same one."""
+    assert sorted(each.name for each in programs()) == sorted({command.split()[0] for command in SMOKE_RUNS})

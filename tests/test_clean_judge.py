@@ -8,10 +8,10 @@ import av
 import numpy as np
 import pytest
 
-from tests.benchmarks.clean import faults, tally_clips
-from tests.benchmarks.clean_labels import Delivered, cut_errors, is_usable
-from tests.benchmarks.clean_pixels import decode, locate
-from tests.benchmarks.clean_run import code_version
+from tests.benchmarks.clean_clips.clean import faults, tally_clips
+from tests.benchmarks.clean_clips.clean_labels import Delivered, cut_errors, is_usable
+from tests.benchmarks.clean_clips.clean_pixels import decode, locate
+from tests.benchmarks.clean_clips.clean_run import code_version
 from tests.benchmarks.harness import interval
 from tests.media import film
 

@@ -2,7 +2,7 @@
 
 Taking the nearest frame turns an even pan at 24 fps into steps of 1, 2, 1, 2 frames at 16. A video that was converted
 that way before (24 in 30 fps) holds repeated frames; these are dropped first. Quality and cost are measured by
-`tests.benchmarks.even_motion`.
+`tests.benchmarks.encoding.even_motion`.
 """
 
 from collections.abc import Iterator

@@ -1,8 +1,8 @@
 """Re-encoding of a run of frames so that the result can stand beside copied packets of the same film.
 It is the only encoder of clips: `render` uses it for what is exported.
 
-Settings were chosen for fidelity first, then speed (`python -m tests.benchmarks.encoders`). x264 has a constant
-quantizer: a rate factor costs a second motion search, and gives the fastest scenes the worst quality.
+Settings were chosen for fidelity first, then speed (`python -m tests.benchmarks.encoding.encoders`). x264 has a
+constant quantizer: a rate factor costs a second motion search, and gives the fastest scenes the worst quality.
 x265's ultrafast is 1.8 times as fast as its superfast, at 0.3 to 1 dB less for the same bytes. One thread per encoder,
 so that the bytes do not depend on the machine.
 

@@ -2,7 +2,7 @@
 
 A fine QP would spend several times such a source's bytes on its coding noise. So the source's bit rate sets the
 coarsest QP, and a finer one is taken where detail or grain would fall below a PSNR. The constants were chosen on the
-tuning part of tests/benchmarks/speed_videos.json.
+tuning part of tests/benchmarks/lists/speed_videos.json.
 """
 
 from typing import TYPE_CHECKING, NamedTuple

@@ -35,7 +35,7 @@ from curation.video.probe import VideoInfo, open_video
 _X264 = {"qp": "17", "bf": "0", "g": "60", "subq": "1"}
 # Almost without loss, because a trainer learns what an encoder leaves behind.
 _AT_MODEL_RATE = {"crf": "12", "partitions": "i4x4,i8x8"}
-# Measured by tests/benchmarks/stored_bytes.py.
+# Measured by tests/benchmarks/encoding/stored_bytes.py.
 _COMPACT = {"preset": "veryfast", "qp": "22", "bf": "3", "g": "60"}
 # B-frames save as many bytes as subq=1 in less time, and a loader skips those that it does not need.
 _LIKE_SOURCE = {"g": "60"}

@@ -1,6 +1,6 @@
 """Frames that a job leaves out beside the detected transitions, because a clip must be one shot.
 
-Chosen on the tuning part of tests/benchmarks/clean.py.
+Chosen on the tuning part of tests/benchmarks/clean_clips/clean.py.
 """
 
 import itertools

@@ -15,7 +15,7 @@ RANGE_FRAMES = 2400
 CONTEXT_FRAMES = 192
 """On each side of a range, also seen by its detector: a slow dissolve and some of its shots, as in the cascade."""
 _SHORTEST = 0.25  # of the usual length; few keyframes make ranges uneven
-_LAST_PIECES = (2, 4)  # of the last two ranges; by tests/benchmarks/long_video.py
+_LAST_PIECES = (2, 4)  # of the last two ranges; by tests/benchmarks/jobs/long_video.py
 _SHORTEST_PIECE = 400  # frames, about two clips
 _APART = 2  # frames; cuts of two ranges that lie closer are one
 _SLACK = 2 * _APART  # two ranges may each see a cut on the other's side of their edge

@@ -26,7 +26,7 @@ class _Factor(NamedTuple):
     of: Callable[[np.ndarray], np.ndarray]
 
 
-# Chosen on the tuning part of tests/benchmarks/copies.py.
+# Chosen on the tuning part of tests/benchmarks/similarity/copies.py.
 _FACTORS = (
     _Factor("more detail", "fine_detail", lambda detail: detail),
     _Factor("a less enlarged image", "real_scale", lambda scale: scale**0.1),

@@ -43,7 +43,7 @@ from curation.weights.registry import load
 
 _FIRST_INDEX = 1_000_000  # of a split video's segments, plus the clips before their range: the names sort by time
 _DAMAGED_END_FRAMES = 8  # the last frame in the file may be shown so many before the end
-_CLIPS_COST = 2.0  # of a range's clips and scores, in passes of shot detection; by tests/benchmarks/speed.py
+_CLIPS_COST = 2.0  # of a range's clips and scores, in passes of shot detection; by tests/benchmarks/jobs/speed.py
 
 
 @dataclass(frozen=True)

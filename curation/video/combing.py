@@ -28,7 +28,7 @@ from curation.video.telecine import FIELDS, Field
 
 _Luma = NDArray[np.uint8]
 
-# Chosen on web videos and interlaced copies of them, by the method of tests/benchmarks/combing.py.
+# Chosen on web videos and interlaced copies of them, by the method of tests/benchmarks/scores/combing.py.
 _STRIDE = 7  # between frames that are examined; it meets every position of a telecine cycle
 _CLOSE_LOOK = 15  # after a combed frame, so many are all examined
 _LEVELS = 6  # by which rows must alternate, and a pixel change

@@ -1,7 +1,7 @@
 """Frames that a conversion of the frame rate repeated, as when 25 fps are stored as 30.
 
 Frames count as repeats only if they come in a regular pattern over the whole clip, so that removing them leaves every
-real frame at its time. The constants were chosen on the tuning part of tests/benchmarks/clean.py.
+real frame at its time. The constants were chosen on the tuning part of tests/benchmarks/clean_clips/clean.py.
 """
 
 import math

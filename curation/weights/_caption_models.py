@@ -29,7 +29,7 @@ _VLMS: dict[str, tuple[tuple[Weights, ...], str, dict[str, int]]] = {
             ),
         ),
         "SmolVLM2-500M-Video-Instruct, for a CPU",
-        {"frames": 3, "size": 512},  # by tests/benchmarks/local_captioner.py
+        {"frames": 3, "size": 512},  # by tests/benchmarks/captions/local_captioner.py
     ),
     "qwen3_vl_8b": (
         (HubWeights("Qwen/Qwen3-VL-8B-Instruct", VLM_FILES, 17_500_000_000, "Apache-2.0"),),
@@ -43,7 +43,7 @@ _CAUTIOUS: dict[str, dict[str, float | str]] = {
     "caption_spatial": {"min_probability": 0.15, "prompt": "Describe this image in one sentence."},
     "caption_temporal": {"min_probability": 0.15},
 }
-"""Chosen on other clips than those of tests/benchmarks/false_captions.py."""
+"""Chosen on other clips than those of tests/benchmarks/captions/false_captions.py."""
 
 CAPTION_MODELS = (
     Implementation(

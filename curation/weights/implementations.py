@@ -393,7 +393,10 @@ PROFILES: dict[str, dict[str, str]] = {
 }
 
 SEARCH_MODEL = "siglip2_b16"
-"""The `similarity` model for search and concepts in a dataset that has no embeddings: tests/benchmarks/concepts.py."""
+"""The `similarity` model for search and concepts in a dataset that has no embeddings.
+
+Chosen by tests/benchmarks/similarity/concepts.py.
+"""
 
 SUCCESSORS = {"nsfw": ("open_nsfw", "falconsai_vit")}
 """By role: a model that only a third-party package offers in a form we can verify, and the published one that profiles

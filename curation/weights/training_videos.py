@@ -1,7 +1,7 @@
 """Downloads the videos that one of the package's networks is trained on, or those of a benchmark.
 
     python -m curation.weights.training_videos overlays FOLDER
-    python -m curation.weights.training_videos tests/benchmarks/clean_videos.json FOLDER --part test
+    python -m curation.weights.training_videos tests/benchmarks/lists/clean_videos.json FOLDER --part test
 
 A list is a JSON array. Each video has its `source` address, the `sha256` of its file and its labels. `licence` is what
 the video's repository states, which need not be the video's own. Of a network's list, only the videos that training

@@ -1,8 +1,8 @@
 """What the steps around scoring cost, for `clipmill plan`.
 
 A sample cannot tell: on a few hundred clips these steps take only their time to start. So the unit costs are those of
-tests/benchmarks/{changes,many_sources,large_tables,growth,duplicates,large_decisions,first_use}.py on one core, and
-the sample gives the amounts.
+the benchmarks changes, many_sources, large_tables, growth, duplicates, large_decisions and first_use on one core
+(`python -m tests.benchmarks` lists them), and the sample gives the amounts.
 """
 
 import math

@@ -32,7 +32,10 @@ __getattr__ = former(__name__, "pipelines._released.vectors")
 HIT = np.dtype([("place", np.int64), ("value", np.float32), ("products", np.float32, (FRAMES,))])
 """A clip with its logit or cosine. With a logit, it has the products of its frames with the classifier's weights."""
 RERANKED = 200
-"""So many candidates of the index are compared exactly. Each costs a page; see tests/benchmarks/search_recall.py."""
+"""So many candidates of the index are compared exactly.
+
+Each costs a page; see tests/benchmarks/similarity/search_recall.py.
+"""
 _HELD = 50_000  # clips without an index whose embeddings stay in memory: 115 MB of SigLIP's
 _ROUNDING = 1e-4  # a likeness is rounded before it is compared with a cut-off
 

@@ -2,20 +2,36 @@
 
 import ast
 import textwrap
+from itertools import groupby
 from pathlib import Path
+from typing import NamedTuple
 
 
-def programs() -> dict[str, str]:
-    """Name -> summary of the modules whose docstring says how to run them. Nothing is imported."""
-    found = {}
-    for path in sorted(Path(__file__).parent.glob("*.py")):
+class Program(NamedTuple):
+    folder: str
+    name: str
+    summary: str
+
+    @property
+    def module(self) -> str:
+        return f"tests.benchmarks.{self.folder}.{self.name}"
+
+
+def programs() -> list[Program]:
+    """The modules whose docstring says how to run them. Nothing is imported."""
+    found = []
+    for path in sorted(Path(__file__).parent.glob("*/*.py")):
         docstring = ast.get_docstring(ast.parse(path.read_text())) or ""
-        if f"python -m tests.benchmarks.{path.stem}" in docstring:
-            found[path.stem] = " ".join(docstring.partition("\n\n")[0].split())
+        summary = " ".join(docstring.partition("\n\n")[0].split())
+        program = Program(path.parent.name, path.stem, summary)
+        if f"python -m {program.module}" in docstring:
+            found.append(program)
     return found
 
 
 if __name__ == "__main__":
-    print("python -m tests.benchmarks.NAME --help\n")
-    for name, summary in programs().items():
-        print(textwrap.fill(summary, width=120, initial_indent=name.ljust(20), subsequent_indent=" " * 20))
+    for folder, in_folder in groupby(programs(), key=lambda program: program.folder):
+        print(f"python -m tests.benchmarks.{folder}.NAME --help")
+        for _, name, summary in in_folder:
+            print(textwrap.fill(summary, width=120, initial_indent=f"  {name}".ljust(22), subsequent_indent=" " * 22))
+        print()

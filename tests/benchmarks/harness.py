@@ -28,8 +28,8 @@ def new_parser(docstring: str | None) -> argparse.ArgumentParser:
 
 
 def read_list(name: str) -> Any:
-    """A list of this folder, such as `clean_videos`. $CLIPMILL_BENCHMARK_LISTS names a folder with other labels."""
-    folder = Path(os.environ.get("CLIPMILL_BENCHMARK_LISTS", Path(__file__).parent))
+    """A list in lists/, such as `clean_videos`. $CLIPMILL_BENCHMARK_LISTS names a folder with other labels."""
+    folder = Path(os.environ.get("CLIPMILL_BENCHMARK_LISTS", Path(__file__).with_name("lists")))
     return json.loads((folder / f"{name}.json").read_text())
 
 

@@ -1,10 +1,10 @@
-"""A small part of what `python -m tests.benchmarks.mutations` does: every broken film ends as clips or as a reason."""
+"""A small part of what `tests.benchmarks.jobs.mutations` does: every broken film ends as clips or as a reason."""
 
 from pathlib import Path
 
 import pytest
 
-from tests.benchmarks.mutations import MUTATIONS, Seen, mutate, run
+from tests.benchmarks.jobs.mutations import MUTATIONS, Seen, mutate, run
 
 
 @pytest.mark.long

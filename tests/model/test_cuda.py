@@ -189,7 +189,7 @@ def test_processes_side_by_side_take_the_gpus_in_turn(folder, monkeypatch):
 @pytest.mark.long
 @pytest.mark.parametrize("what", ["sample", "lora"])
 def test_svd_xt_fits_in_20_gib(what):
-    from tests.benchmarks import gpu_memory
+    from tests.benchmarks.trainer import gpu_memory
 
     counted = dict(getattr(gpu_memory, what)())
     assert 5 < counted["weights"] < max(counted.values()) < 20, counted

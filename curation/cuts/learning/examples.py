@@ -126,6 +126,6 @@ def _rows(thumbs: np.ndarray) -> np.ndarray:
 
 
 def _met(kind: Kind, start: int, end: int, real: Kind, first: int, stop: int) -> bool:
-    """Whether what was found is the real transition: as tests/benchmarks/cut_scoring.py counts."""
+    """Whether what was found is the real transition: as tests/benchmarks/shot_detection/cut_scoring.py counts."""
     point = start if kind == "hard" else (start + end) / 2
     return abs(point - first) <= 1 if real == "hard" else first <= point <= stop

@@ -1,7 +1,7 @@
 description: >-
   Clips that are fit to train on. Bars, overlays, flawed ends and repeated frames are removed; what cannot be repaired is dropped.
   Thresholds are absolute, so no fixed fraction is dropped, but the scores make mistakes and some good clips are lost.
-# Chosen on the tuning part of tests/benchmarks/clean.py and time_flaws.py.
+# Chosen on the tuning part of tests/benchmarks/clean_clips/clean.py and time_flaws.py.
 crop: auto
 rules:
   continuity: {min: 0.7}

@@ -1,7 +1,8 @@
 """Merges the spatial and the temporal caption by choosing among their sentences with CLIP.
 
-Language models small enough for a CPU lose facts when they rewrite captions (tests/benchmarks/local_captioner.py). Here
-nothing is rewritten, and the result matches the frames at least as well as the better of the two captions.
+Language models small enough for a CPU lose facts when they rewrite captions
+(tests/benchmarks/captions/local_captioner.py). Here nothing is rewritten, and the result matches the frames at least as
+well as the better of the two captions.
 """
 
 import re

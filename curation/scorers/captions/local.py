@@ -28,7 +28,7 @@ _WIDESCREEN = 16 / 9
 _PROMPT_TOKENS = 150
 _TOKEN_PX = 32  # the side of the square that Qwen3-VL makes one token of
 _CACHE_BYTES = 36 * 2 * 1024 * 2  # a token's layers, keys and values, width and bfloat16 in Qwen3-VL-8B
-_PREFILL_BYTES = 200_000  # its activations while it is read, by tests/benchmarks/model_memory.py
+_PREFILL_BYTES = 200_000  # its activations while it is read, by tests/benchmarks/scores/model_memory.py
 _SMALL_TOKEN_BYTES = 32 * 2 * 320 * 2  # SmolVLM2-500M, whose frames have a seventh of the tokens that are counted
 
 

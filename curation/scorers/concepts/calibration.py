@@ -47,8 +47,8 @@ class Calibration(NamedTuple):
     examples: Scale
 
 
-# From the part `tuning` of tests/benchmarks/concepts.py: a text's slope by logistic regression and its middle by F1.
-# The middle for examples is a little below the 99th percentile of the cosines between two frames.
+# From the part `tuning` of tests/benchmarks/similarity/concepts.py: a text's slope by logistic regression and its
+# middle by F1. The middle for examples is a little below the 99th percentile of the cosines between two frames.
 _MEASURED = {
     "siglip2_b16": Calibration(text=Scale(60, 0.12), examples=Scale(20, 0.8)),
     "clip_vit_b32_openai": Calibration(text=Scale(55, 0.096), examples=Scale(20, 0.8)),

@@ -18,7 +18,7 @@ LIKELY = 0.5
 WITHOUT = 0.5
 """How much what is not wanted counts against what is."""
 
-# Standard deviations of the correction's prior, from the part `tuning` of tests/benchmarks/concepts.py.
+# Standard deviations of the correction's prior, from the part `tuning` of tests/benchmarks/similarity/concepts.py.
 _WEIGHT_SPREAD = 16.0
 _BIAS_SPREAD = 3.0
 _FAR_OFF = 0.2  # in probability; another frame than the thumbnail's has to be decoded

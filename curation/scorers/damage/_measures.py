@@ -1,4 +1,4 @@
-"""Measures of damage. The constants were chosen on the tuning part of tests/benchmarks/copies.py.
+"""Measures of damage. The constants were chosen on the tuning part of tests/benchmarks/similarity/copies.py.
 
 `lines` are (N, length) rows or columns of luma at the video's own resolution.
 """

@@ -20,7 +20,7 @@ MATCH = np.dtype([("rank", np.int64), ("other", np.int64), ("cosine", np.float32
 
 EXACT_UP_TO = 20_000
 """So many clips are all compared with each other."""
-PROBES = 10  # chosen by tests/benchmarks/duplicates.py
+PROBES = 10  # chosen by tests/benchmarks/similarity/duplicates.py
 PER_CLUSTER = 24  # training vectors; the clusters only have to be of similar size
 _MOST_CLUSTERS = 32_768
 _BLOCK = 2048

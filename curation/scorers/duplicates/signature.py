@@ -3,7 +3,7 @@
 The coefficients are a tiny, smooth video. Mirroring, cropping and trimming are linear maps of them, so two signatures
 can be aligned without their frames. Copies then agree in how the image changes, and two takes of one scene do not.
 Rendered clips can change alike too, so version 2 also compares their backgrounds and the color of what moves.
-The constants were chosen on the tuning part of tests/benchmarks/copies.py.
+The constants were chosen on the tuning part of tests/benchmarks/similarity/copies.py.
 """
 
 from functools import cache, lru_cache

@@ -1,4 +1,4 @@
-"""Faster forms of open_clip's towers for the CPU. tests/benchmarks/cpu_models.py compares them with open_clip's."""
+"""Faster forms of open_clip's towers for the CPU. tests/benchmarks/scores/cpu_models.py compares the two."""
 
 from typing import Any
 

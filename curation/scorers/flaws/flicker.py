@@ -2,7 +2,7 @@
 
 Both brighten and darken all pixels of a row (or, in a turned video, of a column) together, again and again. Motion
 changes them differently, and a fade or a flash only once. The constants were chosen on the tuning part of
-tests/benchmarks/time_flaws.py.
+tests/benchmarks/clean_clips/time_flaws.py.
 """
 
 import cv2

@@ -1,7 +1,8 @@
 """Frames that an editor has shown again: freeze frames, the way back of a boomerang, and the repeats of a loop.
 
 All three are read from the distances between a clip's frames. Real motion that repeats, as in dance or machines, never
-returns as exactly as a copy does. The constants were chosen on the tuning part of tests/benchmarks/time_flaws.py.
+returns as exactly as a copy does. The constants were chosen on the tuning part of
+tests/benchmarks/clean_clips/time_flaws.py.
 """
 
 from collections.abc import Iterator

@@ -1,7 +1,7 @@
 """RIFE's flow network for x86 CPUs: the weights of `rife.RifeFlow` in 8-bit integers, compiled by OpenVINO.
 
 Each activation is scaled by its own peak, so there is no calibration and a pair's flow does not depend on other pairs.
-tests/benchmarks/cpu_models.py compares speed and scores with float32.
+tests/benchmarks/scores/cpu_models.py compares speed and scores with float32.
 """
 
 import functools

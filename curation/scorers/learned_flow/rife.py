@@ -19,8 +19,8 @@ from curation.scorers.learned_flow.batched_motion import BatchedMotion
 from curation.scorers.motion.coarse_flow import scaled_size
 from curation.weights.packaged import RIFE, WeightsUnavailable, read_state
 
-# Chosen by tests/benchmarks/learned_flow.py: at 96 px it is 1.6 times faster, and wrong about slow motion (by 0.15 px
-# where the field moves by 0.16 px, against 0.09 px).
+# Chosen by tests/benchmarks/scores/learned_flow.py: at 96 px it is 1.6 times faster, and wrong about slow motion (by
+# 0.15 px where the field moves by 0.16 px, against 0.09 px).
 SHORT_SIDE_PX = 128
 MAX_PAIRS = 12
 """Of a clip longer than 6 s, spread evenly over it: two thirds of the offline profile's time went into flow."""

@@ -1,7 +1,7 @@
 """The flow between two 2 fps frames, chained through as many of the frames between them as its speed needs.
 
 Farneback loses what moves more than about an eighth of the short side, so flow across half a second falls as things
-get faster. The constants were chosen on the tuning part of tests/benchmarks/fast_motion.py.
+get faster. The constants were chosen on the tuning part of tests/benchmarks/scores/fast_motion.py.
 """
 
 import math

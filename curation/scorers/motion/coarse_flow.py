@@ -25,10 +25,10 @@ PAIR_S = 0.5
 
 FIELD_SHORT_SIDE_PX = 16
 
-# Resolution and parameters of Farneback, chosen by tests/benchmarks/motion_resolution.py: known warps of real frames,
-# error at the reduced field against CPU time. Finer is not better, because the window then covers less of the picture
-# and fast motion is lost: the mean error of a shift by 10 % of the short side is 0.14 px at 64 px (1.3 ms a pair on
-# one core), 0.39 px at 144 (7.8 ms) and 1.19 px at 216 (14.8 ms). 64 px is the smallest size at which OpenCV's
+# Resolution and parameters of Farneback, chosen by tests/benchmarks/scores/motion_resolution.py: known warps of real
+# frames, error at the reduced field against CPU time. Finer is not better, because the window then covers less of the
+# picture and fast motion is lost: the mean error of a shift by 10 % of the short side is 0.14 px at 64 px (1.3 ms a
+# pair on one core), 0.39 px at 144 (7.8 ms) and 1.19 px at 216 (14.8 ms). 64 px is the smallest size at which OpenCV's
 # pyramid, which ends at 32 px, has two levels; wider windows than 21 px smear a small moving object over the still
 # picture around it.
 FLOW_SHORT_SIDE_PX = 64

@@ -2,7 +2,7 @@
 
 The network looks for what lasts, and such a word may show in only one of the frames that it sees. The tiny copies of
 all frames show when and where it comes, because the scene around it moves on as before.
-The constants were chosen on the tuning part of tests/benchmarks/clean.py and of clean_footage.py.
+The constants were chosen on the tuning part of tests/benchmarks/clean_clips/clean.py and of clean_footage.py.
 """
 
 import itertools

@@ -1,7 +1,7 @@
 """A second video in a corner, square or round. The network misses many that are small, round or have no rim.
 
 Its outline is a seam: an edge that is exact to the pixel and stays in place, while the image inside it changes.
-The constants were chosen on insets that were composed on the tuning part of tests/benchmarks/clean.py.
+The constants were chosen on insets that were composed on the tuning part of tests/benchmarks/clean_clips/clean.py.
 """
 
 import itertools

@@ -2,7 +2,7 @@
 
 They have no text, so the network takes them for scenery. The button is a translucent disc that stays at the border.
 In the mean of a clip's frames it is round to the pixel, as lamps and blurred lights are not.
-The constants were chosen on the tuning part of tests/benchmarks/clean.py and of clean_footage.py.
+The constants were chosen on the tuning part of tests/benchmarks/clean_clips/clean.py and of clean_footage.py.
 """
 
 import functools

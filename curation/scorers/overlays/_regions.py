@@ -1,7 +1,7 @@
 """From the network's masks to boxes, each with the probability that it is an overlay.
 
-That is a logistic regression on the `cues` of a region. tests/benchmarks/overlay_regions.py fits it, on videos that the
-network was not trained on.
+That is a logistic regression on the `cues` of a region. tests/benchmarks/scores/overlay_regions.py fits it, on videos
+that the network was not trained on.
 """
 
 import functools

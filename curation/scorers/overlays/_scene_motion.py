@@ -2,7 +2,7 @@
 
 After a small move, a sign is found again in the searched frames. What moves further or turns is tracked through the
 tiny copies of all frames.
-The constants were chosen on the tuning parts of tests/benchmarks/single_shots.py and clean.py.
+The constants were chosen on the tuning parts of tests/benchmarks/clean_clips/single_shots.py and clean.py.
 """
 
 from collections.abc import Iterable

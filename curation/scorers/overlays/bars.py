@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 Luma = NDArray[np.uint8]
 
-# Chosen on the tuning part of tests/benchmarks/clean.py.
+# Chosen on the tuning part of tests/benchmarks/clean_clips/clean.py.
 _FRAMES = 8
 _BLACK = 30  # the brightest level of a black bar; twice-converted black is 16
 _NOISE = 4  # levels by which a bar of one colour varies after compression

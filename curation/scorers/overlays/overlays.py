@@ -1,7 +1,7 @@
 """What was laid over a clip's scene, the rectangle and the frames to keep, and what is left in them.
 
 Frames are (N, H, W) full-range luma at 2 fps, of about 512x288 pixels. The constants were chosen on the tuning
-part of tests/benchmarks/clean.py.
+part of tests/benchmarks/clean_clips/clean.py.
 """
 
 from collections.abc import Sequence

@@ -1,7 +1,7 @@
 """Quality measures that need no model. Frames are (N, H, W) full-range luma.
 
 `sharpness`, `exposure`, `graphics` and `slideshow` take the 2 fps frames of about 512x288 pixels; `shake`
-takes every frame, tiny. The constants were chosen on the tuning part of tests/benchmarks/clean.py.
+takes every frame, tiny. The constants were chosen on the tuning part of tests/benchmarks/clean_clips/clean.py.
 """
 
 import itertools

@@ -2,7 +2,7 @@
 
 At 384x216, PP-OCR finds nothing on a page full of letters of under about 3 % of the height. Such lines are still plain
 to see as thin, level bands of vertical strokes with quiet rows between them. Foliage and gravel have no quiet rows.
-The constants were chosen with tests/benchmarks/text_agreement.py.
+The constants were chosen with tests/benchmarks/scores/text_agreement.py.
 """
 
 import math

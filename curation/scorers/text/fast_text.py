@@ -1,7 +1,7 @@
 """The default text detector: PP-OCR at a small size, run only on those frames of a clip that show something new.
 A frame with small print is seen at four times that size.
 
-The constants were chosen on the tuning part of tests/benchmarks/clean_text.py, which compares it with CRAFT.
+The constants were chosen on the tuning part of tests/benchmarks/scores/clean_text.py, which compares it with CRAFT.
 """
 
 from collections.abc import Sequence

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from curation.decisions.score_columns import THREADS
 from workers.tasks import each
 
-_WIDE_TASK_BYTES = 1536 << 20  # with the worker's own process; see tests/benchmarks/changes.py
+_WIDE_TASK_BYTES = 1536 << 20  # with the worker's own process; see tests/benchmarks/large_datasets/changes.py
 _WIDE_THREADS = min(2, THREADS)  # more would take one process beyond 2 GiB
 
 _T = TypeVar("_T")

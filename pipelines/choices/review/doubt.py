@@ -1,7 +1,8 @@
 """How likely each verdict is wrong, from the scores alone.
 
 A doubt is a sum of cues on the scale of log odds. The weights were set from the mistakes on tuning videos of
-tests/benchmarks/review.py, where a fitted regression does no better. A doubt orders clips, and is no probability.
+tests/benchmarks/clean_clips/review.py, where a fitted regression does no better. A doubt orders clips, and is no
+probability.
 """
 
 from collections.abc import Iterator, Sequence

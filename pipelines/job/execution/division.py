@@ -11,7 +11,7 @@ from pipelines.job.resources.placement import Card
 from pipelines.job.resources.share import Claim, Need, Share
 
 CPUS_PER_COORDINATOR = 128
-"""One is saturated by 240 CPUs on videos of 13 s (tests/benchmarks/cluster.py)."""
+"""One is saturated by 240 CPUs on videos of 13 s (tests/benchmarks/clusters/cluster.py)."""
 _SMALLEST_CARD_GB = 15.0
 LEAST_GPUS = 2  # of a coordinator: what fails on one GPU is tried on another of its own
 _CARDS_PER_COORDINATOR = 16  # then a card that only holds cheap models wastes at most a sixteenth

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.benchmarks.cut_datasets import load
-from tests.benchmarks.cut_scoring import Span, settled
+from tests.benchmarks.shot_detection.cut_datasets import load
+from tests.benchmarks.shot_detection.cut_scoring import Span, settled
 
 pytestmark = pytest.mark.quick
 HARD, DISSOLVE = Span("hard", 100, 100), Span("gradual", 201, 210)

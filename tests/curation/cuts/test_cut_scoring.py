@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.benchmarks.cut_scoring import Counts, Span, count, coverage, match
+from tests.benchmarks.shot_detection.cut_scoring import Counts, Span, count, coverage, match
 
 pytestmark = pytest.mark.quick
 LABELS = [Span("hard", 50, 50), Span("gradual", 100, 120)]

@@ -17,7 +17,7 @@ from curation.cuts.cascade.evidence import evidence
 from curation.cuts.pairs import luma, thumb
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
-from tests.benchmarks.hidden_cuts import banner, blurred_bars, inset, under
+from tests.benchmarks.shot_detection.hidden_cuts import banner, blurred_bars, inset, under
 from tests.media import BIKES_CUTS, film
 
 pytestmark = pytest.mark.quick

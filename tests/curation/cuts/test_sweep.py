@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.benchmarks.cut_peers import ours
-from tests.benchmarks.cut_sweep import SMALL, Cell, build, ffmpeg, without_counterpart
+from tests.benchmarks.shot_detection.cut_peers import ours
+from tests.benchmarks.shot_detection.cut_sweep import SMALL, Cell, build, ffmpeg, without_counterpart
 from tests.media import film
 
 CELLS = [

@@ -24,7 +24,7 @@ from model.training.step.layout import choose_layout
 from model.training.step.parallelize import device_mesh
 from model.training.step.update import Passes
 from model.training.step.workload import Workload
-from tests.benchmarks.gpu_memory import svd_xt
+from tests.benchmarks.trainer.gpu_memory import svd_xt
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_shards import clip, write_shard
 

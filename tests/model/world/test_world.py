@@ -19,7 +19,7 @@ from model.world.corpus import _with_bars, _with_logo, edited_video
 from model.world.judge import COPY_RATIO, TrainingClips, rendered_like
 from model.world.scenes import FPS, SEEN, SUBJECTS, UNSEEN, Shot, Subject
 from model.world.tracker import track
-from tests.benchmarks.paper_network import camera_move
+from tests.benchmarks.studies.paper_network import camera_move
 from tests.model.training.training_shards import encode, write_shard
 
 RED = Subject("red", "triangle", "left")

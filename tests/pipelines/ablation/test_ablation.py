@@ -21,7 +21,7 @@ from pipelines.ablation.verdict import judge
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
-from tests.benchmarks.ablation import planted
+from tests.benchmarks.studies.ablation import planted
 from tests.model.smallest_network import smallest_network
 
 pytestmark = pytest.mark.timeout(1500)

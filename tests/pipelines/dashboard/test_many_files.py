@@ -26,7 +26,7 @@ from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.registry import Registry
 from pipelines.selection import conditions
-from tests.benchmarks.many_clips import write_dataset
+from tests.benchmarks.large_datasets.many_clips import write_dataset
 from tests.pipelines.dashboard.pages import fetch, kept_by_duckdb, kept_clips, serving_app, settled
 from tests.pipelines.many_files import huge_dataset
 

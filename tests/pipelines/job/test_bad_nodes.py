@@ -14,7 +14,7 @@ import pytest
 
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from tests.benchmarks.sleeping_models import NVML
+from tests.benchmarks.clusters.sleeping_models import NVML
 from tests.media import Shot, make_film
 from tests.pipelines.hosts import KEYS, PROJECT, STORE, Hosts, wait_until
 from tests.pipelines.job.in_process import in_process

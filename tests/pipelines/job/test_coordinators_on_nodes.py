@@ -15,7 +15,7 @@ from pipelines.api.whole_job import curate
 from pipelines.job import _coordinators
 from pipelines.job.cluster import membership
 from pipelines.job.status.live import Progress
-from tests.benchmarks.cluster import nodes
+from tests.benchmarks.clusters.cluster import nodes
 from tests.pipelines.changes.test_merge import outcome
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films

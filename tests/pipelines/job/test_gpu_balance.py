@@ -14,7 +14,7 @@ from pipelines.job.resources import placement
 from pipelines.job.resources.demands import Pool
 from pipelines.job.resources.placement import Card, Footprint, Placer
 from pipelines.report.usage import side_by_side
-from tests.benchmarks.gpu_costs import Model, Node, Video, optimum, rate, videos
+from tests.benchmarks.clusters.gpu_costs import Model, Node, Video, optimum, rate, videos
 from tests.examples import examples
 from tests.simulated_ray import simulated, stages_of
 

@@ -8,7 +8,7 @@ from pipelines.job.execution.division import divided, narrowest
 from pipelines.job.resources.demands import Pool, followed_servers
 from pipelines.report.usage import StageUsage, Totals, Usage, side_by_side
 from pipelines.spec import parse_spec
-from tests.benchmarks.gpu_costs import Model, Node, rate, videos
+from tests.benchmarks.clusters.gpu_costs import Model, Node, rate, videos
 from tests.simulated_ray import simulated, stages_of
 
 

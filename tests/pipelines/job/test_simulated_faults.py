@@ -6,7 +6,7 @@ from itertools import islice
 import pytest
 
 from pipelines.errors import Refused
-from tests.benchmarks.gpu_costs import PROFILES, Model, Node, Video, optimum, rate, videos
+from tests.benchmarks.clusters.gpu_costs import PROFILES, Model, Node, Video, optimum, rate, videos
 from tests.pipelines.job.test_gpu_balance import MODELS, feed
 from tests.simulated_ray import simulated, stages_of
 

@@ -10,7 +10,7 @@ apply:
 
 Animated videos also have `faces`: for the whole frame at a `time_s`, the boxes that are `sure` and `unsure`.
 
-Videos that are `held_out` are not trained on; tests/benchmarks/overlay_regions.py measures on them.
+Videos that are `held_out` are not trained on; tests/benchmarks/scores/overlay_regions.py measures on them.
 
 Boxes are left, top, right and bottom in percent. All are model-labelled from contact sheets.
 """

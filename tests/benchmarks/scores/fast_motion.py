@@ -1,0 +1,101 @@
+"""Both versions of `motion.coarse` against flow that is chained through every frame, and against a rendered speed.
+
+    python -m tests.benchmarks.scores.fast_motion FOLDER [--part tuning] [--shots 200]
+
+FOLDER holds videos of clean_videos.json. The first 4 s of each labelled clip are scored. The reference is the paper's
+Farneback flow between all neighbouring frames, so it shares that method's errors. Choose nothing by the part `test`.
+"""
+
+import time
+from collections.abc import Iterator
+from itertools import pairwise
+from pathlib import Path
+
+import cv2
+import numpy as np
+
+from curation.scorers.motion import coarse_flow
+from curation.scorers.motion.scorer import Motion
+from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, LumaFrames
+from curation.video.frames import FilmFrames
+from curation.video.luma import ClipLuma, collecting
+from curation.video.probe import probe
+from model.world.scenes import FPS, SEEN, Shot
+from tests.benchmarks.clean_clips.clean_labels import find_videos
+from tests.benchmarks.harness import new_parser, print_table
+
+SECONDS, MARGIN_S = 4, 0.1
+FAST, SLOW, TOLERANCE = 1.5, 0.5, 0.3
+
+
+def real_clips(folder: Path, part: str) -> Iterator[ClipInput]:
+    for path, video in find_videos(folder, part).items():
+        info = probe(path)
+        frames = FilmFrames(info, small_short_side_px=SMALL_FRAMES.short_side)
+        for label in video["clips"]:
+            start_s, end_s = label["span_s"]
+            end_s = min(end_s - MARGIN_S, start_s + SECONDS)
+            shown = np.arange(*np.searchsorted(info.times_s, [start_s + MARGIN_S, end_s]))
+            grid = np.intersect1d(frames.grid(2.0), info.pts[shown])
+            if len(grid) < 2:
+                continue
+            luma = ClipLuma(info, shown, grid)
+            with collecting(frames, [luma]):
+                frames.prefetch(grid, [], None)
+            used, small = frames.small(grid)
+            times_s = (used - info.pts[shown[0]]) * float(info.time_base)
+            yield ClipInput(small, times_s, b"", {}, LumaFrames(*luma.frames()), {"timing": luma.timing()})
+
+
+def rendered_clip(shot: Shot) -> ClipInput:
+    frames = shot.frames()
+    run = np.stack(coarse_flow.grey_frames(frames, 96))  # as large as a job's run of a square video
+    numbers = np.arange(0, len(frames), FPS // 2)
+    row = {"frames": len(frames), "duration_s": len(frames) / FPS}
+    return ClipInput(frames[numbers], numbers / FPS, b"", row, LumaFrames(run[numbers], run))
+
+
+def through_every_frame(clip: ClipInput) -> float:
+    frames = coarse_flow.grey_frames(clip.luma.run, coarse_flow.FLOW_SHORT_SIDE_PX)
+    pixels = np.dstack(np.indices(frames[0].shape, np.float32)[::-1])
+    fields = []
+    for first, last in pairwise(clip.source["timing"].numbers):
+        places = pixels.copy()
+        for pair in pairwise(frames[first : last + 1]):
+            flow = coarse_flow.farneback(*pair)
+            places += cv2.remap(flow, places, None, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
+        fields.append(coarse_flow.reduce_field(places - pixels))
+    return coarse_flow.mean_flow_magnitude(np.stack(fields), np.diff(clip.times))
+
+
+def main() -> None:
+    parser = new_parser(__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--part", default="test", choices=["test", "tuning"])
+    parser.add_argument("--shots", type=int, default=200, help="rendered ones, of a moving shape and a still camera")
+    options = parser.parse_args()
+    cv2.setNumThreads(1)
+    clips = list(real_clips(options.folder, options.part))
+    reference = np.array([through_every_frame(clip) for clip in clips])
+    is_fast, is_slow = reference > FAST, reference < SLOW
+    seconds = sum(np.ptp(clip.times) for clip in clips)
+    random = np.random.default_rng(0)
+    shots = [Shot.random(random, SEEN[number % len(SEEN)]) for number in range(options.shots)]
+    rendered = [rendered_clip(shot) for shot in shots]
+    table = []
+    for scorer in (Motion().first_version(), Motion()):
+        scorer.setup(Context())
+        started = time.process_time()
+        scores = np.array([row["motion_coarse"] for row in scorer.score(clips)])
+        cost_ms = 1000 * (time.process_time() - started) / seconds
+        close = np.count_nonzero(np.abs(scores[is_fast] / reference[is_fast] - 1) < TOLERANCE)
+        of_shots = [row["motion_coarse"] for row in scorer.score(rendered)]
+        correlation = np.corrcoef(of_shots, [shot.travel for shot in shots])[0, 1]
+        slow = f"{np.median(scores[is_slow]):.3f}" if is_slow.any() else ""
+        table.append([scorer.revision, f"{close} of {is_fast.sum()}", slow, f"{correlation:.2f}", f"{cost_ms:.1f}"])
+    print(f"{len(clips)} clips, of which {is_slow.sum()} are slow")
+    print_table(["version", "fast clips within 30 %", "median slow clip", "rendered speed", "CPU ms a second"], table)
+
+
+if __name__ == "__main__":
+    main()
