@@ -1,12 +1,13 @@
-"""A small part of what `python -m tests.benchmarks.mutations` does: every broken film ends as clips or as a reason."""
+"""A small part of what `tests.benchmarks.jobs.mutations` does: every broken film ends as clips or as a reason."""
 
 from pathlib import Path
 
 import pytest
 
-from tests.benchmarks.mutations import MUTATIONS, Seen, mutate, run
+from tests.benchmarks.jobs.mutations import MUTATIONS, Seen, mutate, run
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_every_mutated_film_has_an_outcome(tmp_path: Path) -> None:
     seen: Seen = run(tmp_path, files=36)

@@ -55,7 +55,10 @@ def on_fake_gpu(model, device=GPU):
         yield
 
 
-@pytest.mark.parametrize(("task", "offload"), [(task, task == "orbit") for task in FRAMES])
+@pytest.mark.parametrize(
+    ("task", "offload"),
+    [pytest.param(task, task == "orbit", marks=() if task == "interpolation" else pytest.mark.long) for task in FRAMES],
+)
 def test_sampling_and_the_loss_mix_no_devices(task, offload):
     model = tiny_random_model(task, frames=3, autoencoder="kl" if task == "image_to_video" else "haar")
     model.offloaded = offload
@@ -186,7 +189,7 @@ def test_processes_side_by_side_take_the_gpus_in_turn(folder, monkeypatch):
 @pytest.mark.long
 @pytest.mark.parametrize("what", ["sample", "lora"])
 def test_svd_xt_fits_in_20_gib(what):
-    from tests.benchmarks import gpu_memory
+    from tests.benchmarks.trainer import gpu_memory
 
     counted = dict(getattr(gpu_memory, what)())
     assert 5 < counted["weights"] < max(counted.values()) < 20, counted

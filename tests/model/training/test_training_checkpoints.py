@@ -137,7 +137,7 @@ def test_no_changed_byte_of_an_archive_gives_another_tensor():
 def test_if_all_checkpoints_are_damaged_none_is_touched(folder):
     for path in folder.glob("*/*.distcp"):
         flip_a_bit(path)
-    with pytest.raises(CheckpointProblem, match=r"step-00000002.*step-00000001.*No sound checkpoint is left"):
+    with pytest.raises(CheckpointProblem, match=r"step-00000002.*step-00000001.*No intact checkpoint is left"):
         resumed(opened(folder))
     assert steps_in(folder) == [1, 2]
 
@@ -240,7 +240,6 @@ def test_a_mounted_bucket_keeps_checkpoints_and_results_and_damage_is_not_export
     assert steps_in(checkpoints) == [2, 3], "a reader changes nothing"
 
 
-@pytest.mark.long
 def test_all_ranks_agree_on_damage_that_one_of_them_reads(tmp_path, shards):
     output, log = tmp_path / "run", tmp_path / "log"
     config = write_config(tmp_path / "run.yaml", output, shards, steps=2)

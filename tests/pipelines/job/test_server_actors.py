@@ -8,7 +8,7 @@ from pipelines.job.execution.division import divided, narrowest
 from pipelines.job.resources.demands import Pool, followed_servers
 from pipelines.report.usage import StageUsage, Totals, Usage, side_by_side
 from pipelines.spec import parse_spec
-from tests.benchmarks.gpu_costs import Model, Node, rate, videos
+from tests.benchmarks.clusters.gpu_costs import Model, Node, rate, videos
 from tests.simulated_ray import simulated, stages_of
 
 
@@ -18,7 +18,10 @@ def stages(addresses, clips_per_s=8):
     return [source, replace(captions, asks_server=True, servers=addresses, on_cpus=None), writer]
 
 
-@pytest.mark.parametrize(("addresses", "clips_per_s", "actors"), [(1, 2, [1]), (4, 4, [4]), (1, 60, range(12, 24))])
+@pytest.mark.parametrize(
+    ("addresses", "clips_per_s", "actors"),
+    [(1, 2, [1]), (4, 4, [4]), pytest.param(1, 60, range(12, 24), marks=pytest.mark.long)],
+)
 def test_actors_follow_the_addresses_and_the_throughput_behind_a_load_balancer(addresses, clips_per_s, actors):
     with simulated([Node(64)]) as world:
         servers = world.card(world.all_nodes[0], 0)
