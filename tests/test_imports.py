@@ -31,12 +31,20 @@ FOLDERS = {
     "workers": "garbage threads cpu_clock watchdog wire _blocks child node_check ledger tasks rendering _isolated "
     "_source_files scoring source writer process preload preload_text",
     "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS} {COMPATIBILITY}",
-    "model": "network conditioning diffusion data video_io tasks training evaluation world commands",
+    "model": "errors network conditioning diffusion data video_io tasks training families evaluation world commands",
     "clipmill": "",
 }
 """Each may import those before it, and none after it."""
 CATALOG = "words dataset tables transaction rows decisions queries"
 """The same inside `pipelines.catalog`."""
+TRAINING = (
+    "_first_rank _groups run_file output_lock _output stage_data step family checkpoints launch reports stage export "
+    "validation run tools ray_launch"
+)
+"""The same inside `model.training`."""
+OF_NO_MODEL = ("model.training", "model.data", "model.errors", "model.video_io", "model.network._device")
+OF_NO_MODEL += ("model.conditioning.motion",)  # turns a dataset's scores into whole numbers
+"""All of `model` that the trainer's engine may import."""
 KNOWS = {
     "curation": set(),
     "workers": {"curation"},
@@ -47,7 +55,8 @@ KNOWS = {
 """Packages that a package may import."""
 TABLES = {"curation.moved", "curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}
 TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models", "pipelines"}
-"""Tables of old names, models, commands, checks and hooks. An entry is loaded when needed, and may be anywhere."""
+TABLES |= {"model.training.family"}
+"""Tables of old names, models, families, commands, checks and hooks. Their entries may be anywhere."""
 PROGRAMS = {"pipelines.commands.main", "model.commands.trial", "model.commands.for_service"}
 """Modules that are named to be run with `python -m`, in a process of their own."""
 UNDECLARED = {
@@ -155,10 +164,24 @@ def test_no_folder_imports_one_that_comes_after_it() -> None:
     assert not wrong, "\n".join(sorted(wrong))
 
 
+def upward_imports(package: str, order: str) -> list[tuple[str, str]]:
+    inside = [name for name in modules() if name.startswith(f"{package}.")]
+    place = {name: order.split().index(name.split(".")[2]) for name in inside}
+    return [(name, other) for name in inside for other in imported(name) if place.get(other, 0) > place[name]]
+
+
 def test_no_folder_of_the_catalog_imports_one_that_comes_after_it() -> None:
-    inside = [name for name in modules() if name.startswith("pipelines.catalog.")]
-    place = {name: CATALOG.split().index(name.split(".")[2]) for name in inside}
-    assert not [(name, other) for name in inside for other in imported(name) if place.get(other, 0) > place[name]]
+    assert not upward_imports("pipelines.catalog", CATALOG)
+
+
+def test_no_part_of_the_trainer_imports_one_that_comes_after_it() -> None:
+    assert not upward_imports("model.training", TRAINING)
+
+
+def test_the_trainers_engine_imports_no_network_loss_or_task() -> None:
+    engine = [name for name in modules() if is_inside(name, "model.training")]
+    of_model = [(name, other) for name in engine for other in imported(name) if is_inside(other, "model")]
+    assert not [(name, other) for name, other in of_model if not any(is_inside(other, each) for each in OF_NO_MODEL)]
 
 
 def module_attributes(tree: ast.AST) -> set[str]:

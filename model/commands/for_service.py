@@ -74,7 +74,7 @@ def _check_run(
         check_ranks(config, stage, ranks)
     with _reading_under(policy):
         notes = _describe_data(config)
-    from model.training.launch.on_ray import cores_of_a_rank
+    from model.training.ray_launch.on_ray import cores_of_a_rank
 
     cores = cores_of_a_rank(config, [RayNode("", "", resources) for resources in nodes], ranks, gpus=gpus)
     return {"text": render(config), "places": _resolved(places), "notes": notes, "cores": cores}
@@ -113,11 +113,13 @@ def _is_in(folder: str, path: str, policy: InputPolicy) -> bool:
 
 def _describe_data(config: TrainConfig) -> list[str]:
     """Return a line for each stage and each warning. Raises ConfigError if a stage has no clips."""
+    from model.training.family import family_class
     from model.training.stage_data.run_data import RunData
     from model.training.stage_data.samples import stage_data
     from model.training.stage_data.stage_shards import held_out_shards
 
     pinned, lines = RunData(config.output).pinned(config), []
+    motion = family_class(config.model.family).needs_motion
     try:
         held_out = held_out_shards(pinned)
     except (DataError, ValueError) as error:
@@ -125,7 +127,9 @@ def _describe_data(config: TrainConfig) -> list[str]:
     for stage in pinned.stages:
         multiple = math.gcd(stage.height, stage.width, _LARGEST_SIZE_MULTIPLE)  # the model's own needs its weights
         try:
-            data = stage_data(pinned.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out)
+            data = stage_data(
+                pinned.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out, motion=motion
+            )
         except (DataError, ValueError) as error:
             raise ConfigError(f"{_SOURCE}: stage {stage.name}: {error}") from error
         epochs = " and ".join(f"{usage.epochs:,.1f}" for usage in data.usage(stage.steps))
@@ -136,7 +140,7 @@ def _describe_data(config: TrainConfig) -> list[str]:
 
 def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dict[str, Any]:
     """Return `train recipe` with `export` in stage I, and in the later stages too unless they have their own shards."""
-    from model.training.run_file.recipe import recipe
+    from model.training.tools.recipe import recipe
 
     options: dict[str, Any] = {"tiny": size == "tiny", "mini": size == "mini", "output": output}
     if not hold and not (made := recipe(dataset, {"I": export}, **options)).missing:

@@ -111,7 +111,7 @@ def run_command(
         if policy := from_environment():  # of the service, whose inputs or their links may have changed since its check
             loaded = confined(from_anywhere(loaded), policy)
         if on_ray:
-            from model.training.launch.on_ray import ray_train
+            from model.training.ray_launch.on_ray import ray_train
 
             least, most = workers if isinstance(workers, tuple) else (workers, workers)
             ray_train(
@@ -188,7 +188,7 @@ def recipe_command(
     Frames and sizes are fitted to the clips. What was fitted, what each stage loses, and the commands that make any
     missing export are printed to stderr.
     """
-    from model.training.run_file.recipe import recipe
+    from model.training.tools.recipe import recipe
 
     def act() -> None:
         named = {stage: name for stage, name in (("I", images), ("II", videos), ("III", finetune)) if name}
@@ -258,8 +258,8 @@ def validate_command(
     if measure:
         _measure(config, Path(report or "measured.json"), ranks if on_ray else None, address, gpus)
         return
-    from model.training.reports.validate import validate
     from model.training.run_file.config_file import load_config
+    from model.training.tools.validate import validate
 
     def act() -> None:
         hardware: dict[str, Any] = {"ranks": ranks, "memory_gib": memory_gib, "nodes": nodes, "cores": cores}
@@ -272,10 +272,10 @@ def validate_command(
 def _measure(config: str, path: Path, ray_ranks: int | None, address: str | None, gpus: bool | None) -> None:
     if ray_ranks and (problem := why_not_head(address or os.environ.get("RAY_ADDRESS", ""))):
         raise click.ClickException(problem)
-    from model.training.launch.on_ray import measure_on_ray
-    from model.training.reports.bottleneck import report_lines
-    from model.training.reports.measure import measure
+    from model.training.ray_launch.on_ray import measure_on_ray
     from model.training.run_file.config_file import from_anywhere, load_config
+    from model.training.tools.bottleneck import report_lines
+    from model.training.tools.measure import measure
 
     def act() -> None:
         loaded = from_anywhere(load_config(config))
@@ -297,8 +297,8 @@ def _measure(config: str, path: Path, ray_ranks: int | None, address: str | None
 def preview_command(config: str, samples: int, output: str) -> None:
     """Write a page with the first samples of each stage, as the model gets them."""
     logging.basicConfig(level=logging.INFO, format="%(message)s")
-    from model.training.reports.preview import preview
     from model.training.run_file.config_file import load_config
+    from model.training.tools.preview import preview
 
     explained(lambda: click.echo(f"written: {preview(load_config(config), Path(output), samples=samples)}"))
 
@@ -342,7 +342,7 @@ def precompute_command(config: str, stage_name: str | None, output: str) -> None
     """
     logging.basicConfig(level=logging.INFO, format="%(message)s")
     from model.training.run_file.config_file import load_config
-    from model.training.stage_data.precompute import precompute
+    from model.training.tools.precompute import precompute
 
     rank, world_size = work_share()
     explained(lambda: click.echo(precompute(load_config(config), stage_name, output, rank=rank, world=world_size)))
@@ -356,8 +356,8 @@ def precompute_command(config: str, stage_name: str | None, output: str) -> None
 @click.option("-o", "--output", required=True, type=LocalPath(file_okay=False), help="Model directory to write.")
 def export_command(config: str, stage_name: str | None, step: int | None, output: str, best: bool = False) -> None:
     """Write a checkpoint as a model directory (or LoRA), during or after training."""
-    from model.training.checkpoints.on_demand import export_checkpoint
     from model.training.run_file.config_file import load_config
+    from model.training.tools.on_demand import export_checkpoint
 
     if best and step is not None:
         raise click.UsageError("give --best or --step, not both")

@@ -28,3 +28,8 @@ class TrainingSample:
     first_s: float = 0.0  # time of the first frame in the clip
     crop: tuple[float, float, float, float] | None = None  # see `Frames.crop`; not known of latents
     tensors: dict[str, Tensor] | None = None  # on the training device, in place of the arrays above (transfer.py)
+
+
+def signed(frames: Tensor) -> Tensor:
+    """RGB uint8 (T, H, W, 3) -> float32 (T, 3, H, W) on [-1, 1]."""
+    return frames.permute(0, 3, 1, 2).float() / 127.5 - 1

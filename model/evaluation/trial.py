@@ -36,19 +36,19 @@ from model.evaluation.distance import set_distance
 from model.evaluation.errors import EvaluationError
 from model.evaluation.likeness import psnr
 from model.evaluation.videos import find_videos, first_frames
+from model.families.svd.sampling import sample_like
+from model.families.svd.starting_point import starting_point
 from model.network._device import default_device
 from model.network.activation_memory import available_memory
 from model.tasks.sampling import SamplingOptions
 from model.tasks.video_model import VideoModel
-from model.training.checkpoints.starting_point import starting_point
 from model.training.launch.ranks import process_group
-from model.training.reports.validate import validate
-from model.training.reports.validation import sample_like
 from model.training.run import memory_of, prepare, run, stage_folder
 from model.training.run_file.config import DataConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError, from_anywhere, load_config, parse_config, render
 from model.training.stage_data.run_data import RunData
 from model.training.stage_data.samples import stage_data, wanted_of
+from model.training.tools.validate import validate
 from model.video_io import from_bytes, write_video
 
 log = logging.getLogger("clipmill.train")

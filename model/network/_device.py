@@ -8,6 +8,7 @@ import click
 import torch
 
 from curation import gpu as _gpu
+from curation.machine import free_memory
 
 
 class UnusableGpu(click.ClickException):
@@ -35,3 +36,10 @@ def to_device(tensor: torch.Tensor, device: torch.device) -> torch.Tensor:
         return tensor.to(device)
     pinned = tensor.contiguous().pin_memory() if torch.cuda.is_available() else tensor
     return pinned.to(device, non_blocking=True)
+
+
+def available_memory(device: torch.device, ranks_here: int) -> int:
+    """Bytes that one rank may use: of its GPU, or its share of what this machine has free."""
+    if device.type == "cuda":
+        return int(torch.cuda.mem_get_info(device)[0])
+    return free_memory() // max(1, ranks_here)

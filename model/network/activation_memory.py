@@ -1,4 +1,4 @@
-"""How much memory training will need for activations, counted without running anything; and how much there is.
+"""How much memory training will need for activations, counted without running anything.
 
 The forward pass is traced with fake tensors (shapes, no data), and every tensor that autograd keeps for the backward
 pass is counted once per storage, parameters excepted. What a GPU needs beyond this is parameters, gradients, optimiser
@@ -14,9 +14,9 @@ import torch
 from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 
-from curation.machine import free_memory
 from curation.weights.unfilled import Unfilled
 
+from ._device import available_memory as available_memory
 from .unet import VideoUNet
 from .unet_config import UNetConfig
 
@@ -115,13 +115,6 @@ def sampling_at_least(config: UNetConfig, *, frames: int, height: int, width: in
     """
     kept = config.layers_per_block + 1
     return kept * frames * config.block_out_channels[0] * height * width * element_size
-
-
-def available_memory(device: torch.device, ranks_here: int) -> int:
-    """Bytes that one rank may use: of its GPU, or its share of what this machine has free."""
-    if device.type == "cuda":
-        return int(torch.cuda.mem_get_info(device)[0])
-    return free_memory() // max(1, ranks_here)
 
 
 class _SavedTensors:

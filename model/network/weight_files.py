@@ -21,13 +21,10 @@ from safetensors.torch import save_file
 from torch import Tensor, nn
 
 from curation.version import __version__
+from model.errors import CheckpointError
 
 _PICKLES = {".ckpt", ".bin", ".pt", ".pth"}
 _LISTED = 10
-
-
-class CheckpointError(ValueError):
-    """A checkpoint cannot be read, or does not fit the network; the message names the file and the keys."""
 
 
 def read_weights(

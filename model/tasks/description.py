@@ -9,14 +9,11 @@ from typing import Any
 from model.conditioning.motion import MotionBuckets
 from model.diffusion.guidance import Guider, LinearPredictionGuider, TrianglePredictionGuider, VanillaCFG
 from model.diffusion.sigmas import SIGMA_MAX, SIGMA_MIN
+from model.errors import ModelDirectoryError
 
 FILE = "clipmill.json"
 TASKS = ("text_to_video", "image_to_video", "interpolation", "orbit")
 GUIDERS = ("constant", "linear", "triangle")
-
-
-class ModelDirectoryError(ValueError):
-    """A model directory is incomplete or contradicts itself; the message names the file."""
 
 
 @dataclass(frozen=True)

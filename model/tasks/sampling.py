@@ -14,13 +14,10 @@ from model.diffusion.guidance import Guider, LinearPredictionGuider, guide, per_
 from model.diffusion.preconditioning import DenoiseFunction, Denoiser
 from model.diffusion.samplers import SAMPLERS, Churn
 from model.diffusion.sigmas import RHO, SIGMA_MAX, SIGMA_MIN, karras_sigmas
+from model.errors import SamplingError
 
 Progress = Callable[[int, int, Tensor], None]
 """(step, steps, denoised latents (B, T, C, h, w)): called once a step."""
-
-
-class SamplingError(RuntimeError):
-    """Sampling failed; the message says what to change."""
 
 
 class OutOfMemory(SamplingError):

@@ -4,13 +4,32 @@ Making a group is a collective operation, so all ranks ask for the same ones in 
 """
 
 from collections.abc import Callable, Hashable
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
+import torch
 import torch.distributed as dist
 from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 
 _Made = TypeVar("_Made")
 _made: dict[Hashable, Any] = {}
+
+
+@dataclass(frozen=True)
+class Ranks:
+    """Where this process stands."""
+
+    rank: int
+    world: int
+    local_world: int
+    device: torch.device
+    control: Any
+    """Process group (gloo) for numbers and flags, which live on the CPU."""
+
+    @property
+    def first(self) -> bool:
+        """Whether this rank writes what is written once."""
+        return self.rank == 0
 
 
 def shared_mesh(device_type: str, shape: tuple[int, ...], names: tuple[str, ...] | None) -> DeviceMesh:

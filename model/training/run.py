@@ -18,40 +18,38 @@ from model.data.buckets import Bucket
 from model.data.faults import is_passing
 from model.data.shards import DataError
 from model.data.table import SampleTable
-from model.network.activation_memory import available_memory
-from model.tasks.video_model import VideoModel
+from model.network._device import available_memory
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder, is_there, output_folder, remove_files, write_file
-from model.training.checkpoints.export import LORA, MODEL, export_stage
 from model.training.checkpoints.manifest import (
     Manifest,
     newest_manifest,
 )
 from model.training.checkpoints.results import UNFINISHED, is_finished, keep_model, load_result, origin_settings
-from model.training.checkpoints.starting_point import learned_c_in, starting_point, token_width
+from model.training.export import LORA, MODEL, export_stage
+from model.training.family import Family, as_family, family_class, starting_point
 from model.training.launch.attempt import Attempt, launch_id
+from model.training.launch.compiler_faults import why_not_compile
 from model.training.launch.history import Position
 from model.training.launch.ranks import Ranks, process_group
+from model.training.launch.rehearsal import rehearse
 from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.launch.torchrun import warn_of_defaults
 from model.training.output_lock import own_output
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import peak_tflops
-from model.training.reports.validation import Validation, clips_to_sample
 from model.training.reports.weights_and_biases import check_wandb
 from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, compute_of, data_of
 from model.training.run_file.config_file import ConfigError, check_ranks, render
 from model.training.stage import ClipsRemoved, StageTrainer, run_settings
 from model.training.stage_data.latents_check import check_autoencoder
 from model.training.stage_data.run_data import DataWatch, RunData
-from model.training.stage_data.samples import ACCURATE_COLORS, StageData, motion_map, stage_data
+from model.training.stage_data.samples import ACCURATE_COLORS, StageData, stage_data
 from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, forget_clips, held_out_shards
-from model.training.step.compiler_faults import why_not_compile
-from model.training.step.cost import MemoryEstimate
+from model.training.step.costs import MemoryEstimate
 from model.training.step.hardware import Hardware
 from model.training.step.layout import Footprint, Layout, choose_layout
-from model.training.step.rehearsal import rehearse
-from model.training.step.workload import Workload, is_trained
+from model.training.validation import Validation, clips_to_sample
 
 log = logging.getLogger("clipmill.train")
 NO_HELD_OUT_LOSS = "no held-out loss, as no held-out clip suits it; `clipmill decide --validation` holds out videos"
@@ -103,7 +101,7 @@ def _train_stages(config: TrainConfig, ranks: Ranks, attempt: Attempt) -> Folder
             has_result = False
             while not has_result:
                 attempt.prepare_stage()
-                previous = None if start is None else load_result(start, ranks.control)
+                previous = None if start is None else load_result(start, ranks.control, config.model.family)
                 has_result = _train_stage(config, number, previous, ranks, attempt, first=not started)
                 started = True
             log.info("%s is done: %s", stage.name, result)
@@ -177,7 +175,7 @@ def _pinned_data(config: TrainConfig, stage: StageConfig) -> tuple[DataConfig, l
 def _train_stage(
     config: TrainConfig,
     number: int,
-    previous: VideoModel | None,
+    previous: Any,
     ranks: Ranks,
     attempt: Attempt,
     *,
@@ -196,7 +194,7 @@ def _train_stage(
         config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked, below=failed, attempt=attempt
     )
     if first:
-        _check_later(config, number, trainer.model, ranks, free)
+        _check_later(config, number, trainer.family, ranks, free)
     assert trainer.layout is not None
     footprint = trainer.layout.footprint
 
@@ -216,7 +214,7 @@ def _train_stage(
         if ranks.first:
             remove_files(folder, [UNFINISHED])
     dist.barrier(ranks.control)
-    network = weakref.ref(trainer.model.unet)
+    network = weakref.ref(trainer.family.network)
     del trainer, validation
     if network() is not None:  # FSDP2's modules and their hooks refer to each other
         gc.collect()
@@ -227,8 +225,9 @@ def _train_stage(
 def _begin_files(config: TrainConfig, number: int, step: int) -> None:
     """Make the first changes to the output for a stage that resumes from `step`."""
     folder = stage_folder(config, number)
-    if step < config.stages[number - 1].steps:
-        keep_model(folder, step)
+    stage = config.stages[number - 1]
+    if step < stage.steps:
+        keep_model(folder, step, family_class(config.model.family).loaded_first(stage))
     write_file(folder.parent / "config.yaml", render(config).encode())
     write_file(folder / UNFINISHED, b"This stage has not written its result yet.\n")
 
@@ -241,7 +240,7 @@ def _held_out_loss(trainer: StageTrainer) -> HeldOutLoss | None:
         log.warning("%s: %s", stage.name, NO_HELD_OUT_LOSS)
         return None
     return HeldOutLoss(
-        trainer.model, stage, data.dataset, data.held_out,
+        trainer.family, stage, data.dataset, data.held_out,
         count=config.saving.held_out_clips, compute=config.compute, ranks=trainer.ranks,
     )  # fmt: skip
 
@@ -270,14 +269,14 @@ def is_done(config: TrainConfig, number: int) -> bool:
         return run_settings(config, stage, of_data) | origin_settings(config, stage, folder)
 
     later = [stage_folder(config, each + 1) for each in range(number, len(config.stages))]
-    return is_finished(stage, folder, later, settings_like)
+    return is_finished(stage, folder, later, settings_like, config.model.family)
 
 
 def prepare(
     config: TrainConfig,
     stage: StageConfig,
     folder: Folder,
-    previous: VideoModel | None,
+    previous: Any,
     ranks: Ranks,
     *,
     stop_asked: Callable[[], bool] = lambda: False,
@@ -290,6 +289,7 @@ def prepare(
     """Everything a stage needs, checked before the first step. It writes nothing.
 
     Args:
+        previous: what the stage before has left, as `Family.start` takes it.
         reading: a run may be going on in the same folder. No layout is chosen then.
         layout: in place of the one that suits the hardware best.
         shrinks: how often to take the next smaller layout.
@@ -307,7 +307,7 @@ def prepare(
     check_trainable(stage, model)
     log.info("%s: opening the shards", stage.name)
     data = checked_data(config, stage, model)
-    model.description = replace(model.description, motion=motion_map(data, model.description.motion))
+    model.adapt_to(data)
     log.info("%s: %s", stage.name, data.summary)
     for warning in filter(None, [data.advice, *data.warnings]):
         log.warning("%s: %s", stage.name, warning)
@@ -342,47 +342,44 @@ def _hardware(config: TrainConfig, ranks: Ranks, free: int) -> Hardware:
 
 
 def checked_layout(
-    config: TrainConfig, stage: StageConfig, model: VideoModel, hardware: Hardware, buckets: Sequence[Bucket] = ()
+    config: TrainConfig, stage: StageConfig, model: Any, hardware: Hardware, buckets: Sequence[Bucket] = ()
 ) -> Layout:
     """Return the stage's layout for the buckets that have samples. Raises ConfigError if not even the smallest fits."""
-    layout = choose_layout(config, Workload.of(stage, model, buckets), hardware)
+    layout = choose_layout(config, as_family(model).costs(stage, buckets), hardware)
     if layout.memory.total > hardware.memory:
         raise ConfigError(too_large(stage, layout.memory, hardware.memory, layout.applied_to(config)))
     return layout
 
 
-def _check_later(config: TrainConfig, number: int, model: VideoModel, ranks: Ranks, free: int) -> None:
+def _check_later(config: TrainConfig, number: int, model: Family, ranks: Ranks, free: int) -> None:
     """Refuse now what would stop a stage behind number `number`, after all the training before it.
 
     Raises:
-        ConfigError: ranks, sizes, encoders, kinds of learned c_in or memory do not fit.
+        ConfigError: the ranks, the model or the memory do not fit.
         DataError: the shards do not.
     """
-    kind = model.input_scale.kind if model.input_scale else None
+    model.check(config.stages[number:])
     hardware = _hardware(config, ranks, free)
     for stage in config.stages[number:]:
         check_ranks(config, stage, ranks.world)
-        token_width(stage, model.text_encoder, model.image_encoder, model.unet.config)
-        kind = learned_c_in(stage, kind)
-        check_trainable(stage, model)
         buckets = checked_data(config, stage, model).buckets
         checked_layout(config, stage, model, hardware, buckets)  # its network has at most a few more inputs
 
 
-def checked_data(config: TrainConfig, stage: StageConfig, model: VideoModel) -> StageData:
+def checked_data(config: TrainConfig, stage: StageConfig, model: Any) -> StageData:
     """A stage's data, and that of its validation. Raises ConfigError or DataError that name the stage."""
-    began = _settings_begun_with(config, stage)
+    family, began = as_family(model), _settings_begun_with(config, stage)
     try:
         pinned, held_out = _pinned_data(config, stage)
         data = stage_data(
-            pinned, replace(stage, data=None), seed=config.seed, size_multiple=model.size_multiple,
+            pinned, replace(stage, data=None), seed=config.seed, size_multiple=family.size_multiple,
             held_out=held_out, keep_overlap=began is not None and began.get(HELD_OUT) is None,
             keep_validation_side=began is not None and VALIDATION_SIDE not in began,
-            accurate_colors=began is None or ACCURATE_COLORS in began,
+            accurate_colors=began is None or ACCURATE_COLORS in began, motion=family.needs_motion,
         )  # fmt: skip
         others = [data.held_out, clips_to_sample(config.data, stage, data) if config.saving.validate_every else None]
         tables = {data.table, data.pictures, *(each.table for each in others if each is not None)}
-        check_autoencoder(SampleTable.joined(sorted(tables, key=lambda table: table.urls)), model.autoencoder)
+        check_autoencoder(SampleTable.joined(sorted(tables, key=lambda table: table.urls)), family.autoencoder)
     except ValueError as error:
         raise ConfigError(f"stage {stage.name}: {error}") from error
     except DataError as error:
@@ -399,17 +396,14 @@ def _settings_begun_with(config: TrainConfig, stage: StageConfig) -> Mapping[str
     return manifest.settings if manifest else None
 
 
-def check_trainable(stage: StageConfig, model: VideoModel) -> None:
-    """Refuse a stage that trains nothing. Raises ConfigError."""
-    names = (name for name, _ in model.unet.named_parameters())
-    if stage.lora is None and not any(is_trained(stage, name) for name in names):
-        where = " outside of the temporal layers, which single images do not train" if stage.frames == 1 else ""
-        raise ConfigError(f"stage {stage.name}: no parameter{where} matches trainable {stage.trainable!r}")
+def check_trainable(stage: StageConfig, model: Any) -> None:
+    """Refuse a stage that trains nothing, or that the model's family cannot train. Raises ConfigError."""
+    as_family(model).check([stage])
 
 
-def memory_of(config: TrainConfig, stage: StageConfig, model: VideoModel, ranks: int) -> MemoryEstimate:
+def memory_of(config: TrainConfig, stage: StageConfig, model: Any, ranks: int) -> MemoryEstimate:
     """The memory one rank needs for a stage, with the defaults of the keys that are `auto`."""
-    return Workload.of(stage, model).memory(compute_of(config.compute, stage), ranks)
+    return as_family(model).costs(stage).memory(compute_of(config.compute, stage), ranks)
 
 
 def too_large(stage: StageConfig, estimate: MemoryEstimate, free: int, config: TrainConfig) -> str:

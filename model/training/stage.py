@@ -15,12 +15,10 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from curation.moved import former
 from model.data.loader import load_batches
 from model.data.order import micro_batches
 from model.data.sample import TrainingSample
-from model.diffusion.loss import DiffusionLoss
-from model.tasks.camera_lora import add_lora
-from model.tasks.video_model import VideoModel
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder
 from model.training.checkpoints.checkpoint import (
@@ -34,7 +32,9 @@ from model.training.checkpoints.manifest import TIMED
 from model.training.checkpoints.model_files import WEIGHTS
 from model.training.checkpoints.results import origin_settings
 from model.training.checkpoints.schedule import SaveSchedule
+from model.training.family import as_family
 from model.training.launch.attempt import Attempt
+from model.training.launch.compiler_faults import naming_compiler_failures
 from model.training.launch.failures import Interrupted, NonFiniteLoss, TooManyBadUpdates, is_permanent
 from model.training.launch.lockstep import ClipsRemoved, Lockstep, StepAbandoned, StepResult
 from model.training.launch.ranks import Ranks
@@ -50,18 +50,15 @@ from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.step.adamw import ExactAdamW, ShardedAdamW
 from model.training.step.bad_updates import BadUpdates, name_suspects, suspect_samples, write_suspects
-from model.training.step.compiler_faults import naming_compiler_failures
-from model.training.step.cost import step_flops
 from model.training.step.ema import Ema
-from model.training.step.encode import Encoder, compile_autoencoder
 from model.training.step.exchange import Exchange
 from model.training.step.gradients import Gradients
 from model.training.step.layout import Layout
 from model.training.step.muon import Muon
-from model.training.step.parallelize import device_mesh, parallelize, reshards
-from model.training.step.update import Passes
-from model.training.step.workload import is_trained
+from model.training.step.passes import Passes
+from model.training.step.sharding import device_mesh, parallelize, reshards
 
+__getattr__ = former(__name__, "model.families.svd.workload")
 log = logging.getLogger("clipmill.train")
 FINISH_WITHIN_S = 5.0
 """Asked to stop, a step that needs longer than this is dropped, and taken again on resuming: `torchrun` and Slurm kill
@@ -76,7 +73,7 @@ class StageTrainer:
         config: TrainConfig,
         stage: StageConfig,
         folder: Folder,
-        model: VideoModel,
+        model: Any,
         data: StageData,
         ranks: Ranks,
         *,
@@ -84,49 +81,15 @@ class StageTrainer:
         reading: bool = False,
     ) -> None:
         self.config, self.stage, self.folder, self.data, self.ranks = config, stage, folder, data, ranks
-        self.model, self._stop_asked = model, stop_asked
+        self.family = as_family(model)
+        self.model, self._stop_asked = self.family.model, stop_asked
         compute = config.compute
         exact = compute.exact if compute.exact is not None else ranks.device.type == "cpu" and compute.replicate == 1
-        # What is trained, by name. Order is that of the modules: the same on every rank.
-        if stage.lora is not None:
-            with torch.random.fork_rng(devices=[]):  # the same fresh adapter on every rank
-                torch.manual_seed(config.seed)
-                add_lora(model.unet, name="camera", rank=stage.lora.rank, alpha=stage.lora.alpha)
-            if compute.precision == "bf16":  # frozen weights are only ever read in bf16, and are not exported
-                for parameter in model.unet.parameters():
-                    if not parameter.requires_grad:
-                        parameter.data = parameter.data.bfloat16()
-        else:
-            for name, parameter in model.unet.named_parameters():
-                parameter.requires_grad_(is_trained(stage, name))
-        self.extras = [m for m in (model.input_scale, model.mask_embedding) if m is not None]
-        for module in self.extras:
-            module.to(ranks.device).requires_grad_(stage.lora is None)
-        mesh = device_mesh(compute, ranks.world, ranks.device)
-        reductions = parallelize(model.unet, compute, mesh, exact=exact, images_only=stage.frames == 1)
-        keep_weights, defer_reduce = not reshards(model.unet, compute, mesh), compute.defer_reduce and not exact
-        exchange = Exchange(model.unet, reductions, keep_weights=keep_weights, defer_reduce=defer_reduce)
-        compile_autoencoder(model, is_wanted=compute.compile)
-        self.trained: dict[str, nn.Parameter] = {n: p for n, p in model.unet.named_parameters() if p.requires_grad}
-        replicated = {
-            f"{type(m).__name__}.{n}": p for m in self.extras for n, p in m.named_parameters() if p.requires_grad
-        }
-        count = sum(p.numel() for p in model.unet.parameters())
-        self.trained_share = sum(p.numel() for p in self.trained.values()) / count
-        self.gradients = Gradients(
-            list(self.trained.values()), list(replicated.values()), reductions, exact=exact, exchange=exchange
-        )
-        self.trained |= replicated
-        settings: dict[str, Any] = {} if exact else {"fused": True}
-        settings |= {"lr": stage.learning_rate, "betas": (stage.beta1, stage.beta2), "weight_decay": stage.weight_decay}
-        kind = Muon if stage.optimizer == "muon" else ExactAdamW if exact else ShardedAdamW
-        self.optimizer = kind(self.trained.values(), **settings)
+        self._choose_trained()
+        self._distribute(exact=exact)
+        self.optimizer = self._optimizer(exact=exact)
         self.ema = Ema(self.trained, stage.ema_decay) if stage.ema_decay else None
-        self.denoiser = model.denoiser
-        self.loss = DiffusionLoss()
-        self.encoder = Encoder(
-            model, stage, data.streams, ranks.device, chunk=compute.encode_chunk, precision=compute.frozen_precision
-        )
+        self.encoder = self.family.encoder(stage, data.streams, ranks.device, compute)
         self._origin = on_first_rank(partial(origin_settings, config, stage, folder), ranks.control)
         self.checkpoints = Checkpointer(
             folder / "checkpoints", keep=config.saving.keep, asynchronous=config.saving.asynchronous, reading=reading,
@@ -134,10 +97,8 @@ class StageTrainer:
         )  # fmt: skip
         self.peak = peak_tflops(ranks.device, config.saving.peak_tflops)
         places = micro_batches(stage.global_batch, compute.micro_batch, ranks.rank, ranks.world)
-        flops_of = partial(step_flops, model.unet.config, trained_share=self.trained_share) if self.peak else None
-        self.passes = Passes(
-            self.encoder, self.denoiser, self.loss, self.gradients, stage.global_batch, places, flops_of
-        )
+        flops_of = partial(self.family.batch_flops, trained_share=self.trained_share) if self.peak else None
+        self.passes = Passes(self.encoder, self.family.losses, self.gradients, stage.global_batch, places, flops_of)
         self._places = np.concatenate(places)
         self.step = 0
         self._versions_now = on_first_rank(lambda: RunData(config.output).settings_of(config, stage), ranks.control)
@@ -151,6 +112,51 @@ class StageTrainer:
         self._log: StageLog | None = None  # of the first rank
         self._kept_s = 0.0  # the time of the steps so far, without those that were lost
         self._measured: dict[str, Any] | None = None  # the held-out loss of this step, for its checkpoint
+
+    def _choose_trained(self) -> None:
+        """Add the adapters, or freeze what the stage does not train."""
+        stage, network = self.stage, self.family.network
+        if stage.lora is not None:
+            with torch.random.fork_rng(devices=[]):  # the same fresh adapter on every rank
+                torch.manual_seed(self.config.seed)
+                self.family.add_lora(stage.lora)
+            if self.config.compute.precision == "bf16":  # frozen weights are only ever read in bf16, and not exported
+                for parameter in network.parameters():
+                    if not parameter.requires_grad:
+                        parameter.data = parameter.data.bfloat16()
+        else:
+            for name, parameter in network.named_parameters():
+                parameter.requires_grad_(self.family.is_trained(stage, name))
+        self.extras = self.family.extras
+        for module in self.extras:
+            module.to(self.ranks.device).requires_grad_(stage.lora is None)
+
+    def _distribute(self, *, exact: bool) -> None:
+        """Shard the network, and say how the gradients of all that is trained are added up."""
+        network, compute = self.family.network, self.config.compute
+        mesh = device_mesh(compute, self.ranks.world, self.ranks.device)
+        reductions = parallelize(network, self.family.blocks(self.stage), compute, mesh, exact=exact)
+        keep_weights, defer_reduce = not reshards(network, compute, mesh), compute.defer_reduce and not exact
+        exchange = Exchange(network, reductions, keep_weights=keep_weights, defer_reduce=defer_reduce)
+        self.family.compile_encoders(is_wanted=compute.compile)
+        # What is trained, by name. Order is that of the modules: the same on every rank.
+        self.trained: dict[str, nn.Parameter] = {n: p for n, p in network.named_parameters() if p.requires_grad}
+        replicated = {
+            f"{type(m).__name__}.{n}": p for m in self.extras for n, p in m.named_parameters() if p.requires_grad
+        }
+        count = sum(p.numel() for p in network.parameters())
+        self.trained_share = sum(p.numel() for p in self.trained.values()) / count
+        self.gradients = Gradients(
+            list(self.trained.values()), list(replicated.values()), reductions, exact=exact, exchange=exchange
+        )
+        self.trained |= replicated
+
+    def _optimizer(self, *, exact: bool) -> torch.optim.Optimizer:
+        stage = self.stage
+        settings: dict[str, Any] = {} if exact else {"fused": True}
+        settings |= {"lr": stage.learning_rate, "betas": (stage.beta1, stage.beta2), "weight_decay": stage.weight_decay}
+        kind = Muon if stage.optimizer == "muon" else ExactAdamW if exact else ShardedAdamW
+        return kind(self.trained.values(), **settings)
 
     # ---- the loop ------------------------------------------------------------------------------------------------
 
@@ -358,7 +364,7 @@ class StageTrainer:
         return run_settings(self.config, self.stage, self.data.settings) | self._network_settings() | self.versions
 
     def _network_settings(self) -> dict[str, Any]:
-        return {"network": self.model.unet.config.stored_fields()} | self._origin
+        return self.family.settings() | self._origin
 
     def state(self, names: set[str] | None = None) -> dict[str, Tensor]:
         """Every tensor that training changes: weights, AdamW's moments, averages.

@@ -128,7 +128,7 @@ def lora() -> Iterator[tuple[str, float]]:
     clip = TrainingSample(0, "clip", "shard", 7.0, 0.5, "", 0.0, frames)
     with tempfile.TemporaryDirectory() as folder, process_group(threads=1, cpu=True) as ranks:
         with (
-            mock.patch("model.training.step.parallelize._suit_cpus"),
+            mock.patch("model.families.svd.blocks._suit_cpus"),
             mock.patch.object(nn.Module, "to", lambda self, *_, **__: self),  # all are there; fake ones cannot move
         ):
             trainer = StageTrainer(config, stage, Path(folder), model, data, ranks)
@@ -138,7 +138,7 @@ def lora() -> Iterator[tuple[str, float]]:
             yield "encoding", memory.take()
             # What later steps hold besides: accumulated gradients, AdamW's two moments, and the average.
             states = [torch.empty(4, *parameter.shape) for parameter in trainer.trained.values()]
-            trainer.loss(trainer.denoiser, batch.x0, batch.noise, batch.sigma, batch.conditioning).sum().backward()
+            trainer.family.losses(batch).sum().backward()
             yield "forward and backward", memory.take()
             for phase, gib in _sampled(model, memory, decode_chunk=config.compute.encode_chunk).items():
                 yield f"validation: {phase}", gib

@@ -31,7 +31,7 @@ from scipy import stats
 from model.tasks.video_model import VideoModel
 from model.training.run import run, stage_folder
 from model.training.run_file.config_file import parse_config
-from model.training.run_file.recipe import recipe
+from model.training.tools.recipe import recipe
 from model.video_io import film_frames, to_bytes
 from model.world.corpus import LIST
 from model.world.judge import Sample, right_fractions, sample_subjects

@@ -32,7 +32,7 @@ from model.tasks.image_to_video import ImageToVideo
 from model.tasks.interpolation import Interpolation
 from model.tasks.orbit import Orbit
 from model.tasks.text_to_video import conditioning
-from model.training.reports.validation import psnr
+from model.training.validation import psnr
 from model.video_io import from_bytes, to_bytes
 from model.world import scenes
 from model.world.judge import _animation, _sheet, right_fractions, sample_subjects

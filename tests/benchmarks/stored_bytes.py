@@ -20,7 +20,7 @@ import pyarrow as pa
 import clipmill
 from curation.clips.render import render_frames
 from model.data.shards import member_of
-from model.training.run_file.recipe import recipe
+from model.training.tools.recipe import recipe
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.join import join
 from pipelines.job.plan import Node, make_plan, measured

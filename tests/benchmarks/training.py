@@ -24,10 +24,10 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from model.conditioning.conditioning import Conditioning
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.preconditioning import Denoiser
+from model.families.svd.cost import Shape, activation_bytes
 from model.network.activation_memory import count_activations
 from model.network.unet import UNetConfig, VideoUNet
 from model.training.run_file.config import ComputeConfig
-from model.training.step.cost import Shape, activation_bytes
 from tests.benchmarks.harness import new_parser
 
 
@@ -88,7 +88,8 @@ def speed(args: argparse.Namespace) -> dict[str, Any]:
     def build() -> Denoiser:
         import torch.distributed as dist
 
-        from model.training.step.parallelize import device_mesh, parallelize
+        from model.families.svd.blocks import blocks_of
+        from model.training.step.sharding import device_mesh, parallelize
 
         if not dist.is_initialized():
             backend = "cpu:gloo,cuda:nccl" if device.type == "cuda" else "gloo"
@@ -96,7 +97,7 @@ def speed(args: argparse.Namespace) -> dict[str, Any]:
         compute = ComputeConfig(
             precision=args.precision, checkpointing="full" if args.checkpointing else "none", compile=args.compile
         )
-        parallelize(ours, compute, device_mesh(compute, 1, device), exact=False)
+        parallelize(ours, blocks_of(ours), compute, device_mesh(compute, 1, device), exact=False)
         adam_of["ours"] = torch.optim.AdamW(ours.parameters(), lr=1e-5, fused=True)
         return Denoiser(ours)
 

@@ -38,6 +38,8 @@ from model.conditioning.latents import KLAutoencoder
 from model.conditioning.text import TransformersTextEncoder, WordsTextEncoder
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample
+from model.families.svd.encode import Encoder
+from model.families.svd.workload import Workload
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks import VideoModel
 from model.tasks.description import published_image_to_video
@@ -46,10 +48,8 @@ from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import parse_config
 from model.training.stage import StageTrainer
 from model.training.step.ema import local
-from model.training.step.encode import Encoder
 from model.training.step.hardware import H100_TFLOPS, Hardware
 from model.training.step.layout import choose_layout
-from model.training.step.workload import Workload
 from tests.benchmarks.gpu_memory import PeakMemory
 from tests.benchmarks.harness import new_parser, print_table
 from tests.benchmarks.svd_directory import VAE
@@ -100,7 +100,7 @@ def first_rank(config: TrainConfig, model: VideoModel, world: int) -> Iterator[S
     dist.init_process_group("fake", store=FakeStore(), rank=0, world_size=world)
     (stage,) = config.stages
     with (
-        mock.patch("model.training.step.parallelize._suit_cpus"),
+        mock.patch("model.families.svd.blocks._suit_cpus"),
         mock.patch("model.training.stage.Checkpointer"),
         mock.patch.object(nn.Module, "to", lambda self, *_, **__: self),  # fake tensors cannot move
     ):

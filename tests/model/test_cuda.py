@@ -22,17 +22,17 @@ from model.commands.trial import run_command
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample
 from model.diffusion.loss import DiffusionLoss
+from model.families.svd.encode import Encoder
 from model.network import attention
 from model.network._device import default_device
 from model.tasks import VideoModel
 from model.tasks.random_model import tiny_random_model
 from model.training.checkpoints.checkpoint import _own_copies
 from model.training.launch import ranks as launch
-from model.training.launch.on_ray import _enough_gpus
+from model.training.ray_launch.on_ray import _enough_gpus
 from model.training.reports.metrics import peak_memory, peak_tflops
 from model.training.run import _memory_budget, _quiet
 from model.training.run_file.config import StageConfig
-from model.training.step.encode import Encoder
 from pipelines.commands.main import main
 from tests.gpus import install_gpus
 from tests.model.fake_tensors import WithoutData

@@ -1,9 +1,7 @@
 """Know the starting model and the frozen networks by their weights, so that a run can move together with them."""
 
-import json
 import logging
 import os
-import zlib
 from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
@@ -11,8 +9,7 @@ from typing import Any
 
 from curation.fetch.identity import source_id
 from model.data.faults import retry
-from model.tasks.description import FILE as DESCRIPTION
-from model.tasks.description import ModelDescription
+from model.training.family import family_class
 from model.training.run_file.config import ModelConfig
 
 log = logging.getLogger("clipmill.train")
@@ -23,13 +20,13 @@ WEIGHTS = "model.weights"
 KEPT_MODEL = "model-step-"
 """With a step, this names the folder that keeps a stage's model once the stage has been trained further."""
 _START, _MOTION = "model.start", "motion_buckets"
-_TRAINED_PARTS = {"unet", "input_scale", "mask_embedding"}
+_TRAINED_PARTS = {"unet", "input_scale", "mask_embedding", "transformer"}  # folders of a model directory
 
 
 def weight_settings(model: ModelConfig) -> dict[str, Any]:
     """Return the setting `WEIGHTS` of a run."""
     hashes = {f"model.{key}": _hashes(getattr(model, key)) for key in _PATH_KEYS}
-    return {WEIGHTS: {**hashes, _MOTION: _motion_checksum(Path(model.start))}}
+    return {WEIGHTS: {**hashes, _MOTION: family_class(model.family).start_checksum(Path(model.start))}}
 
 
 def by_content(then: Mapping[str, Any], now: Mapping[str, Any], *, follows_a_stage: bool = False) -> dict[str, Any]:
@@ -75,14 +72,6 @@ def _can_ignore_new_start(then: Mapping[str, Any], now: Mapping[str, Any]) -> bo
     # Single images do not train the temporal layers.
     saves_all_weights = then.get("lora") is None and then.get("trainable") == ".*" and then["frames"] > 1
     return saves_all_weights and then[WEIGHTS].get(_MOTION) in (None, now[WEIGHTS][_MOTION])
-
-
-def _motion_checksum(start: Path) -> int:
-    """A stage takes the meaning of its motion buckets from the starting model, each time that it resumes."""
-    if not (start / DESCRIPTION).is_file():
-        return 0
-    description = retry(partial(ModelDescription.load, start), f"reading {start}")
-    return zlib.crc32(json.dumps(description.to_json()["motion"]).encode())
 
 
 def _parts(names: Iterable[str]) -> set[str]:

@@ -12,13 +12,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from curation.moved import former
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import retry
 from model.data.shards import DataError
-from model.tasks.camera_lora import CONFIG_FILE
-from model.tasks.video_model import VideoModel
 from model.training._output import Folder, file_sizes, is_there, local_copy, node_copy, read_file, write_file
-from model.training.checkpoints._publish import publish
 from model.training.checkpoints.manifest import (
     RETUNED,
     STARTED_FROM,
@@ -28,12 +26,13 @@ from model.training.checkpoints.manifest import (
     newest_manifest,
 )
 from model.training.checkpoints.model_files import KEPT_MODEL, weight_settings
+from model.training.checkpoints.publish import publish
+from model.training.family import family_class
 from model.training.run_file.config import StageConfig, TrainConfig
 
+__getattr__ = former(__name__, "model.families.svd.family")
 log = logging.getLogger("clipmill.train")
 MODEL, LORA = "model", "lora"
-LOADED_FIRST = {MODEL: "unet/config.json", LORA: CONFIG_FILE}
-"""For each kind of result, a file without which it cannot be loaded."""
 UNFINISHED = ".unfinished"
 """In a stage's folder from its first step until its result is written: a result beside it is partial or out of date."""
 _RECORD = "result.json"
@@ -61,19 +60,23 @@ def record_result(folder: Folder, manifest: Manifest, files: Path) -> None:
     write_file(folder / _RECORD, (json.dumps(asdict(record), indent=1) + "\n").encode())
 
 
-def keep_model(folder: Folder, step: int) -> None:
-    """Keep a stage's model before it is trained beyond `step`. Other runs and their LoRAs may need those weights."""
+def keep_model(folder: Folder, step: int, last: str) -> None:
+    """Keep a stage's model before it is trained beyond `step`. Other runs and their LoRAs may need those weights.
+
+    Args:
+        last: the file without which it cannot be loaded.
+    """
     if not isinstance(folder, Path):  # no run can start from a store
         return
     record = _read_record(folder)
     step = record.step if record else step  # the checkpoint of that step may be damaged
-    model, kept, last = folder / MODEL, folder / f"{KEPT_MODEL}{step:08d}", LOADED_FIRST[MODEL]
+    model, kept = folder / MODEL, folder / f"{KEPT_MODEL}{step:08d}"
     if is_there(model / last) and not is_there(folder / UNFINISHED):
         publish(model, kept, last=last)
         log.info("%s keeps the model so far; delete it unless another run or a LoRA began from it", kept)
 
 
-def load_result(result: Folder, group: Any = None) -> VideoModel:
+def load_result(result: Folder, group: Any = None, family: str = "svd") -> Any:
     """Return the model that a stage left. Raises CheckpointProblem if its weights are damaged.
 
     Args:
@@ -85,7 +88,7 @@ def load_result(result: Folder, group: Any = None) -> VideoModel:
             raise CheckpointProblem(
                 f"{result / name} is damaged. Remove {result} to have it exported from the stage's checkpoint again"
             )
-        return VideoModel.load(files)
+        return family_class(family).load(files)
 
 
 def _damaged_weights(files: Path, record: _Record | None) -> str:
@@ -122,6 +125,7 @@ def is_finished(
     folder: Folder,
     later: list[Folder],
     settings_like: Callable[[Manifest | None], Mapping[str, Any]],
+    family: str = "svd",
 ) -> bool:
     """Return whether the stage's folder has the result that the run file asks for.
 
@@ -134,13 +138,14 @@ def is_finished(
         CheckpointProblem: resuming cannot lead to that result either.
     """
     result, record = folder / kind_of(stage), _read_record(folder)
+    needed = family_class(family).loaded_first(stage)
     sizes, checkpoint = file_sizes(result), newest_manifest(folder / "checkpoints")
     is_final = bool(sizes) and not is_there(folder / UNFINISHED)
     trained = checkpoint
     if record and is_final and (checkpoint is None or checkpoint.step < record.step):
         trained = Manifest(record.step, record.settings, 0, {})
     if trained is None:
-        if is_final := is_final and LOADED_FIRST[result.name] in sizes:
+        if is_final := is_final and needed in sizes:
             log.warning("%s has neither checkpoints nor %s, so it is not compared with the run file", folder, _RECORD)
         return is_final
     if not sizes and trained.step < stage.steps:
@@ -156,7 +161,7 @@ def is_finished(
     _check_steps(trained.step, stage, folder, later, can_resume=checkpoint is not None)
     if not is_final or trained.step < stage.steps:
         return False
-    flaw = _flaw(result, sizes, record)
+    flaw = _flaw(result, sizes, record, needed)
     if not flaw and record and (not later or stage.lora is not None):  # no later stage loads it, and checks it
         with local_copy(result) as files:
             name = _damaged_weights(files, record)
@@ -197,9 +202,9 @@ def _check_steps(step: int, stage: StageConfig, folder: Folder, later: list[Fold
         )
 
 
-def _flaw(result: Folder, sizes: dict[str, int], record: _Record | None) -> str:
+def _flaw(result: Folder, sizes: dict[str, int], record: _Record | None, needed: str) -> str:
     """Only sizes are compared, as this runs for each finished stage at every restart."""
-    for name in record.sizes if record else [LOADED_FIRST[result.name]]:
+    for name in record.sizes if record else [needed]:
         if name not in sizes:
             return f"{result / name} is missing"
         if record and name in record.weight_crc32s and sizes[name] != record.sizes[name]:

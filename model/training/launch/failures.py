@@ -5,9 +5,7 @@ import torch.distributed as dist
 
 from model.data.faults import is_passing
 from model.data.shards import DataError
-from model.network.checkpoints import CheckpointError
-from model.tasks.description import ModelDirectoryError
-from model.tasks.sampling import SamplingError
+from model.errors import CheckpointError, ModelDirectoryError, SamplingError
 from model.training.checkpoints.manifest import CheckpointProblem
 from model.training.output_lock import Replaced
 from model.training.run_file.config_file import ConfigError

@@ -6,38 +6,19 @@ import os
 import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any
 
 import torch
 import torch.distributed as dist
 
 from model.network._device import default_device
-from model.training._groups import forget_groups
-from model.training.launch._gloo import allow_many_sockets, listen_for_ranks
-from model.training.launch._ports import check_ports
+from model.training._groups import Ranks, forget_groups
 from model.training.launch._rdma import allow_locked_memory
+from model.training.launch.gloo import allow_many_sockets, listen_for_ranks
+from model.training.launch.ports import check_ports
 from model.training.launch.torchrun import fresh_prefix, is_under_torchrun
 
 _TIMEOUT = timedelta(minutes=30)
-
-
-@dataclass(frozen=True)
-class Ranks:
-    """Where this process stands."""
-
-    rank: int
-    world: int
-    local_world: int
-    device: torch.device
-    control: Any
-    """Process group (gloo) for numbers and flags, which live on the CPU."""
-
-    @property
-    def first(self) -> bool:
-        """Whether this rank writes what is written once."""
-        return self.rank == 0
 
 
 @contextmanager

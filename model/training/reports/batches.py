@@ -5,49 +5,18 @@ The order of the samples could be computed again, but not after a bad sample was
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
 
 import numpy as np
-import torch
-import torch.distributed as dist
 
+from curation.moved import former
 from curation.runs.files import BATCHES, batches_file
 from curation.url_secrets import without_secrets
-from model.data.sample import TrainingSample
-from model.training._first_rank import gather_rows
+from model.training.launch.batch_clips import BatchClip
 from model.training.reports._metrics_file import MetricsFile
-
-
-class BatchClip(NamedTuple):
-    """The clip of one sample. `start_s` is the time of the sample's first frame in it."""
-
-    ordinal: int
-    key: str
-    shard: str
-    start_s: float
-
-
-def packed_clips(samples: Sequence[TrainingSample]) -> bytes:
-    """Return the clips of a rank's samples as JSON."""
-    clips = [BatchClip(int(sample.ordinal), sample.key, sample.shard, float(sample.first_s)) for sample in samples]
-    return json.dumps(clips).encode()
-
-
-def gather_clips(packed: bytes, longest: int, group: dist.ProcessGroup) -> list[BatchClip]:
-    """Return the global batch's clips in order, on the first rank. All ranks of the gloo group call this together.
-
-    Args:
-        longest: the most bytes that any of them has packed.
-    """
-    rows = gather_rows(torch.frombuffer(bytearray(packed.ljust(longest)), dtype=torch.uint8), group)
-    if group.rank() != 0:
-        return []
-    return sorted(BatchClip(*clip) for row in rows.numpy() for clip in json.loads(row.tobytes()))
 
 
 class BatchLog:
@@ -90,3 +59,6 @@ class BatchLog:
 def _rounded(values: np.ndarray) -> list[float | None]:
     """JSON has no number for what is not finite."""
     return [float(f"{value:.4g}") if math.isfinite(value) else None for value in values.tolist()]
+
+
+__getattr__ = former(__name__, "model.training.launch.batch_clips")

@@ -9,8 +9,8 @@ import time
 from typing import NamedTuple
 
 from model.data.dataset import ClipDataset
+from model.data.transfer import Preparation
 from model.training.run_file.config import StageConfig
-from model.training.step.encode import Encoder
 from model.training.step.layout import Layout
 
 log = logging.getLogger("clipmill.train")
@@ -26,7 +26,7 @@ class SampleCost(NamedTuple):
     wall_s: float
 
 
-def sample_cost(dataset: ClipDataset, encoder: Encoder) -> SampleCost:
+def sample_cost(dataset: ClipDataset, encoder: Preparation) -> SampleCost:
     """Read, decode and prepare a stage's first samples in this thread. Raises DataError."""
     batch = dataset.plan.global_batch
     encoder.arrays(dataset[0, 0])  # which also opens the shard and its index

@@ -25,13 +25,11 @@ from model.data.randomness import Purpose, Streams, ordinal_of
 from model.data.sample import TrainingSample
 from model.data.selection import Selection
 from model.data.shards import DataError, SampleError
-from model.diffusion.loss import DiffusionLoss
-from model.tasks.video_model import VideoModel
+from model.training.family import as_family
 from model.training.launch.ranks import Ranks
 from model.training.reports.metrics import SigmaBuckets, with_progress
 from model.training.run_file.config import ComputeConfig, StageConfig
-from model.training.step.encode import Encoder
-from model.training.step.parallelize import evaluating
+from model.training.step.sharding import evaluating
 
 log = logging.getLogger("clipmill.train")
 BANDS = 4
@@ -94,7 +92,7 @@ class HeldOutLoss:
 
     def __init__(
         self,
-        model: VideoModel,
+        model: Any,
         stage: StageConfig,
         dataset: ClipDataset,
         clips: Selection,
@@ -103,11 +101,9 @@ class HeldOutLoss:
         compute: ComputeConfig,
         ranks: Ranks,
     ) -> None:
-        self._model, self._stage, self._ranks, self._at_once = model, stage, ranks, compute.micro_batch
-        self._encoder = Encoder(
-            model, replace(stage, drop_context=0.0, drop_concat=0.0), STREAMS, ranks.device,
-            chunk=compute.encode_chunk, precision=compute.frozen_precision,
-        )  # fmt: skip
+        self._family, self._stage, self._ranks, self._at_once = as_family(model), stage, ranks, compute.micro_batch
+        without_dropout = replace(stage, drop_context=0.0, drop_concat=0.0)
+        self._encoder = self._family.encoder(without_dropout, STREAMS, ranks.device, compute)
 
         def encoded(numbers: Iterable[int]) -> dict[int, TrainingSample]:
             with torch.compiler.set_stance("force_eager"):  # other shapes than in training
@@ -127,7 +123,7 @@ class HeldOutLoss:
         self.fingerprint = hashlib.sha256(repr([(r["key"], r["media_size"]) for r in rows]).encode()).hexdigest()[:16]
 
     def __call__(self) -> Losses:
-        with evaluating(self._model.unet):
+        with evaluating(self._family.network):
             mine = list(with_progress(map(self._of_clip, self._samples), len(self._samples), "held-out clips"))
         by_turn = np.stack(self._gathered(np.array(mine)), axis=1)  # turn, rank, loss or sigma, band
         values, sigmas = by_turn.reshape(-1, 2, BANDS)[: len(self.numbers)].transpose(1, 0, 2)
@@ -141,10 +137,7 @@ class HeldOutLoss:
         for start in range(0, BANDS, self._at_once):
             batch = self._encoder(versions[start : start + self._at_once])
             sigma = torch.tensor(sigmas[start : start + self._at_once]).to(batch.sigma)
-            losses += DiffusionLoss()(
-                self._model.denoiser, batch.x0, batch.noise, sigma, batch.conditioning,
-                image_only=batch.image_only, mask=batch.mask,
-            ).tolist()  # fmt: skip
+            losses += self._family.losses(replace(batch, sigma=sigma)).tolist()
         return losses, sigmas
 
     def _sigma(self, band: int, sample: TrainingSample) -> float:

@@ -16,6 +16,9 @@ STRICT = ConfigDict(extra="forbid", use_attribute_docstrings=True)
 
 Task = Literal["text_to_video", "image_to_video", "interpolation", "orbit"]
 
+FAMILIES = ("svd",)
+"""The model families that come with Clipmill."""
+
 AUTO = {
     "compute": (
         "micro_batch", "replicate", "reshard_after_forward", "defer_reduce", "checkpointing", "checkpointed_blocks",
@@ -218,6 +221,8 @@ class ModelConfig:
     for each word: short captions are learned much sooner), a directory with `text_encoder/`, or the one in `start`."""
     image_encoder: str = "from start"
     """`untrained` (a small frozen random network), a directory with `image_encoder/`, or as in `start`."""
+    family: str = "svd"
+    """The kind of model: `svd`, or a subclass of `clipmill.Family` as `package.module:Class`."""
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)

@@ -24,7 +24,16 @@ from curation.dataset.as_written import fault, fitted, shown
 from model.data.shards import CAPTION_COLUMNS
 from model.data.subset import DECISION_FILE
 from model.training.run_file._sizes import impossible_size
-from model.training.run_file.config import AUTO, DataConfig, StageConfig, TrainConfig, auto_keys, compute_of, data_of
+from model.training.run_file.config import (
+    AUTO,
+    FAMILIES,
+    DataConfig,
+    StageConfig,
+    TrainConfig,
+    auto_keys,
+    compute_of,
+    data_of,
+)
 from model.training.run_file.presets import DOCS, PRESETS, preset
 
 log = logging.getLogger("clipmill.train")
@@ -38,6 +47,7 @@ LEAST = {
 }  # fmt: skip
 """The least value of each whole number that is not a stage's."""
 
+_CLASS_NAME = re.compile(r"\w+(\.\w+)*:\w+")
 _LONGEST_NAME = 200
 """Bytes of a stage's name: file systems take 255, and its number and temporary endings come on top."""
 
@@ -202,6 +212,9 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
     for key, value in paths.items():
         if isinstance(value, str) and "://" in value:
             raise ConfigError(f"{source}: {key}: {value} is a URL, but this takes only a local path; download it first")
+    if config.model.family not in FAMILIES and not _CLASS_NAME.fullmatch(config.model.family):
+        known = ", ".join(FAMILIES)
+        raise ConfigError(f"{source}: model.family: {config.model.family!r}; {known}, or `package.module:Class`")
     if not 0 <= config.seed < 2**63:
         raise ConfigError(f"{source}: seed: {config.seed}; 0 or more, below 2**63")
     if not config.stages:
@@ -249,7 +262,7 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
             raise ConfigError(f"{at}.frames: {stage.task} needs at least 2; single images train `text_to_video`")
         if stage.task == "interpolation" and stage.frames < 3:
             raise ConfigError(f"{at}.frames: interpolation needs at least 3: two given and one between")
-        if stage.lora is not None and stage.frames == 1:
+        if stage.lora is not None and stage.frames == 1 and config.model.family == "svd":
             raise ConfigError(f"{at}.lora: adapts the temporal layers, which single images leave out; use clips")
         if stage.image_share and stage.task != "text_to_video":
             raise ConfigError(f"{at}.image_share: joint training on images is for text_to_video")

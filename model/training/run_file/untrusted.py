@@ -15,7 +15,7 @@ from curation.fetch.braces import expand_braces
 from curation.fetch.input_policy import Forbidden, InputPolicy, from_environment
 from curation.fetch.location import is_web, local_path, with_lower_scheme
 from model.data.shards import ShardError, find_shards
-from model.training.run_file.config import TrainConfig
+from model.training.run_file.config import FAMILIES, TrainConfig
 from model.training.run_file.config_file import ConfigError
 
 Kind = Literal["shards", "clips", "weights", "server", "output", "text"]
@@ -25,6 +25,7 @@ KEYS: dict[str, Kind] = {
     **{f"{data}.only": "clips" for data in ("DataConfig", "StageDataConfig", "ShardSet")},
     **{f"{data}.{key}": "shards" for data in ("DataConfig", "StageDataConfig") for key in ("images", "validation")},
     **{f"ModelConfig.{key}": "weights" for key in ("start", "autoencoder", "text_encoder", "image_encoder")},
+    "ModelConfig.family": "text",  # names code, so `check_family` has a rule of its own
     "SavingConfig.wandb": "server",
     "StageConfig.name": "text",  # follows a number in a folder's name, and has no slash
     "StageConfig.camera": "text",
@@ -40,6 +41,7 @@ BUILT_IN = {
 }
 """The values of `model` that are no paths."""
 _MOST_NAMES = 100_000  # of one pattern with braces
+_FAMILIES_VARIABLE = "CLIPMILL_FAMILIES"
 _WANDB = "https://api.wandb.ai"
 
 
@@ -56,6 +58,7 @@ def confined(config: TrainConfig, policy: InputPolicy, locate: Callable[[str], s
     Raises:
         NotAllowed: it names the key.
     """
+    _check_named_by_operator(config.model.family)
     checked: TrainConfig = _Paths(replace(policy, web=False), locate).check_section(config, "")
     return checked
 
@@ -64,6 +67,19 @@ def check_model_files(config: TrainConfig) -> None:
     """Check the model's paths just before they are opened, which may be days after the start. Raises NotAllowed."""
     if policy := from_environment():
         _Paths(policy, str).check_section(config.model, "model.")
+
+
+def check_family(name: str) -> None:
+    """Check a family just before it is imported. Raises NotAllowed."""
+    if from_environment():
+        _check_named_by_operator(name)
+
+
+def _check_named_by_operator(family: str) -> None:
+    if family not in FAMILIES and family not in os.environ.get(_FAMILIES_VARIABLE, "").replace(",", " ").split():
+        raise NotAllowed(
+            f"model.family: the service does not load {family}, unless its operator lists it in {_FAMILIES_VARIABLE}"
+        )
 
 
 @dataclass(frozen=True)

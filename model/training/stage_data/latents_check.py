@@ -9,25 +9,25 @@ import numpy as np
 import torch
 
 from curation.dataset.shard_summary import FROM_SHARDS
-from model.conditioning.latents import Autoencoder
 from model.data.buckets import Bucket
 from model.data.decode import CannotRead
-from model.data.latents import autoencoder_hash, posterior, read_latents
-from model.data.sample import TrainingSample
+from model.data.latents import Autoencoder, autoencoder_hash, posterior, read_latents
+from model.data.sample import TrainingSample, signed
 from model.data.shards import DataError, member_of
 from model.data.table import SampleTable
-from model.training.step.encode import signed
 
 AUTOENCODER = "latents_autoencoder"
 """The key in a sample's json that has `autoencoder_hash`."""
 _ROUNDING = 0.02  # relative error of latents that were stored in bfloat16, which is below 0.004, with room for a GPU's
 
 
-def check_autoencoder(table: SampleTable, autoencoder: Autoencoder) -> None:
+def check_autoencoder(table: SampleTable, autoencoder: Autoencoder | None) -> None:
     """Look at the first latents of each shard, or of `FROM_SHARDS` of them. Raises DataError."""
     shards = table.shards_of_latents()
     if not shards:
         return
+    if autoencoder is None:
+        raise DataError(f"{table.urls[shards[0]]}: holds latents, but this model family reads frames; name the clips")
     ours, encoded_again = autoencoder_hash(autoencoder), False
     for shard in shards[:: math.ceil(len(shards) / FROM_SHARDS)]:
         url, index = table.urls[shard], table.index(shard)

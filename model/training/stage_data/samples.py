@@ -78,6 +78,7 @@ class StageData:
     keeps_overlap: bool
     keeps_validation_side: bool = False
     config: DataConfig | None = None  # the stage's, with the versions that it reads
+    needs_motion: bool = True
 
     @property
     def buckets(self) -> list[Bucket]:
@@ -126,6 +127,7 @@ def stage_data(
     keep_overlap: bool = False,
     keep_validation_side: bool = False,
     accurate_colors: bool = True,
+    motion: bool = True,
 ) -> StageData:
     """Open the shards and lay out the stage's batches.
 
@@ -136,6 +138,7 @@ def stage_data(
         keep_overlap: train on these videos and on second copies of clips all the same, as earlier releases did.
         keep_validation_side: the same for videos of a validation split that have no held-out clip.
         accurate_colors: see `ACCURATE_COLORS`.
+        motion: as for `wanted_of`.
 
     Raises:
         DataError: a shard cannot be used, or no sample suits the stage.
@@ -144,7 +147,7 @@ def stage_data(
     data, streams = data_of(data, stage), Streams(seed, stage.name)
     shards = StageShards.open(data, stage, held_out)
     choices = sizes(stage.height, stage.width, size_multiple, by_aspect=stage.aspect_buckets)
-    wanted = wanted_of(stage)
+    wanted = wanted_of(stage, motion=motion)
     choose = partial(
         _chosen, wanted=wanted, choices=choices, keep_overlap=keep_overlap, keep_validation_side=keep_validation_side
     )
@@ -199,6 +202,7 @@ def stage_data(
         keeps_overlap=keep_overlap,
         keeps_validation_side=keep_validation_side,
         config=data,
+        needs_motion=motion,
     )
 
 
@@ -314,15 +318,15 @@ def _held_out_clips(
     return None
 
 
-def wanted_of(stage: StageConfig) -> Wanted:
-    """What a stage needs of a clip."""
+def wanted_of(stage: StageConfig, *, motion: bool = True) -> Wanted:
+    """What a stage needs of a clip. `motion`: its model is told the motion score."""
     orbit = stage.task == "orbit"
     return Wanted(
         frames=stage.frames,
         rates_fps=stage.fps,
         camera=stage.camera,
         caption=stage.task == "text_to_video" and stage.uncaptioned == "skip",
-        motion=not orbit,
+        motion=motion and not orbit,
         elevation=orbit,
         whole=orbit,
     )

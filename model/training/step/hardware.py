@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import torch.distributed as dist
 
 from curation.machine import cpu_count
-from model.training.launch.ranks import Ranks
+from model.training._groups import Ranks
 
 H100_TFLOPS = 989.0
 """Assumed for a GPU that is not known. A slower one gets larger micro-batches than it needs, which costs little."""

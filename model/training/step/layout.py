@@ -21,9 +21,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from model.training.run_file.config import ComputeConfig, StageConfig, TrainConfig, auto_keys, compute_of, data_of
-from model.training.step.cost import MemoryEstimate
+from model.training.step.costs import MemoryEstimate, StageCosts
 from model.training.step.hardware import Hardware
-from model.training.step.workload import Workload
 
 ASSUMED_MFU = 0.4
 LEAST_MICRO_STEP_S = 0.25
@@ -130,7 +129,7 @@ class Layout:
         return ", ".join(parts)
 
 
-def choose_layout(config: TrainConfig, workload: Workload, hardware: Hardware) -> Layout:
+def choose_layout(config: TrainConfig, workload: StageCosts, hardware: Hardware) -> Layout:
     """Return the best layout that fits. If none does, return the smallest: the caller checks its `memory`."""
     fill = _GPU_FILL if hardware.has_gpus else _CPU_FILL
     return Planner(config, workload, hardware).best(fill * hardware.memory)
@@ -144,7 +143,7 @@ def decoders_for(cores: int) -> int:
 class Planner:
     """Compares the layouts of one stage."""
 
-    def __init__(self, config: TrainConfig, workload: Workload, hardware: Hardware) -> None:
+    def __init__(self, config: TrainConfig, workload: StageCosts, hardware: Hardware) -> None:
         self.workload, self.hardware = workload, hardware
         self._stage: StageConfig = workload.stage
         self._data = data_of(config.data, self._stage)
@@ -152,7 +151,7 @@ class Planner:
         exact = given.exact if given.exact is not None else not hardware.has_gpus and given.replicate == 1
         self._given = replace(given, exact=exact, defer_reduce=given.defer_reduce and not exact)
         self._auto = auto_keys(config, self._stage)
-        if exact:
+        if exact or not workload.counts_activations:
             self._auto &= {"workers", "prefetch"}
         self._part = math.ceil(self._stage.global_batch / hardware.ranks)
 
@@ -227,7 +226,7 @@ class Planner:
     def _rank(self, compute: ComputeConfig) -> tuple[float, ...]:
         """The criteria of this module's docstring; less is better."""
         workload, ranks = self.workload, self.hardware.ranks
-        recomputed = (compute.checkpointed_blocks or 0) / workload.blocks
+        recomputed = (compute.checkpointed_blocks or 0) / max(1, workload.blocks)
         samples = workload.micro_steps(compute, ranks) * compute.micro_batch
         return (
             self.bytes_between_nodes(compute),

@@ -7,6 +7,7 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
 from model.diffusion.loss import DiffusionLoss
+from model.training.step.encoding import tensors_of
 
 _CREATING = ("tensor", "as_tensor", "new_tensor")
 
@@ -30,7 +31,7 @@ class DeviceWaits(TorchFunctionMode):
 
 def waits_of_a_pass(encoder: Any, samples: list[Any]) -> list[str]:
     """Return those of encoding these samples and of the loss. The encoder's model is on the meta device."""
-    loaded = [replace(sample, tensors=encoder._on_device(sample)) for sample in samples]  # by the loader's thread
+    loaded = [replace(sample, tensors=tensors_of(sample, encoder)) for sample in samples]  # by the loader's thread
     with DeviceWaits() as waits:
         batch = encoder(loaded)
         arguments = (batch.x0, batch.noise, batch.sigma, batch.conditioning)

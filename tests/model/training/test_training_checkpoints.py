@@ -19,9 +19,9 @@ from model.data.faults import is_passing
 from model.tasks import VideoModel
 from model.training.checkpoints._tensor_files import sound_tensor
 from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem, path_of, steps_in
-from model.training.checkpoints.on_demand import export_checkpoint
 from model.training.launch.ranks import process_group
 from model.training.run import run
+from model.training.tools.on_demand import export_checkpoint
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_runs import finish, result, same_bits, start, write_config
 

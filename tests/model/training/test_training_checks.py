@@ -11,9 +11,9 @@ from click.testing import CliRunner
 from curation.weights.compat import ensure_torchvision
 from model.commands.train import train as command
 from model.data.shards import DataError
-from model.training.reports.validate import validate
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
+from model.training.tools.validate import validate
 from tests.model.training.training_configs import small_run
 
 

@@ -12,9 +12,9 @@ from torch._dynamo.backends.common import aot_autograd
 from torch.torch_version import TorchVersion
 
 from model.network.unet import UNetConfig, VideoUNet
+from model.training.launch.compiler_faults import why_not_compile
 from model.training.launch.failures import CompilerFailed, is_permanent
 from model.training.run import run
-from model.training.step.compiler_faults import why_not_compile
 from tests.model.training.test_training_layout import inexact
 from tests.model.training.test_training_measure import measured
 from tests.model.training.training_configs import FEW, small_run
@@ -67,7 +67,7 @@ def test_the_attempt_after_a_failure_runs_uncompiled(
         return lambda *args: next(sound, wrong_strides)(*args)
 
     compile_backward_with(compiler)
-    monkeypatch.setattr("model.training.step.rehearsal._is_usable", lambda _: False)
+    monkeypatch.setattr("model.training.launch.rehearsal._is_usable", lambda _: False)
     monkeypatch.setenv("CLIPMILL_RUN_ID", "one launch")
     config = inexact(small_run(tmp_path, shards, STAGE), compile=True)
     with pytest.raises(CompilerFailed, match=r"stage a: AssertionError.*compute\.compile: false") as raised:

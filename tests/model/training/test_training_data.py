@@ -14,18 +14,20 @@ from hypothesis import strategies as st
 from model.conditioning.haar import HaarAutoencoder
 from model.data.loader import load_batches
 from model.data.shards import DataError
+from model.families.svd.encode import Encoder
+from model.families.svd.family import Svd
+from model.families.svd.starting_point import starting_point
 from model.training.checkpoints.checkpoint import CheckpointProblem
-from model.training.checkpoints.starting_point import starting_point
 from model.training.reports.held_out import read_held_out, spread_over
-from model.training.reports.validate import validate
-from model.training.reports.validation import clips_to_sample, read_to_sample
 from model.training.run import checked_data, run
 from model.training.run_file.config import DataConfig, ShardSet, StageConfig, StageDataConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError, from_anywhere, parse_config, render
-from model.training.stage_data.precompute import precompute
 from model.training.stage_data.samples import stage_data
 from model.training.stage_data.stage_shards import held_out_shards
-from model.training.step.encode import Encoder
+from model.training.step.encoding import tensors_of
+from model.training.tools.precompute import precompute
+from model.training.tools.validate import validate
+from model.training.validation import clips_to_sample, read_to_sample
 from tests.examples import examples
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, write_shard
@@ -148,7 +150,7 @@ def test_decoding_processes_put_on_the_device_what_the_training_process_would(tm
     assert any(sample.mask is not None for sample in plain)
     for prepared, sample in zip((each for batch in ahead for each in batch), plain, strict=True):
         assert prepared.tensors["frames"].dtype == torch.uint8
-        torch.testing.assert_close(prepared.tensors, encoder._on_device(sample), rtol=0, atol=0)
+        torch.testing.assert_close(prepared.tensors, tensors_of(sample, encoder), rtol=0, atol=0)
 
 
 @pytest.fixture(scope="module")
@@ -194,8 +196,8 @@ def test_what_validate_passes_does_not_fail_later_for_its_data(folders, data):
     stages = tuple(replace(config.stages[0], name=f"s{n}", **each) for n, each in enumerate(changes))
     config = replace(config, stages=stages)
     with pytest.MonkeyPatch.context() as patch:  # building the network and counting its memory take seconds
-        patch.setattr("model.training.reports.validate.starting_point", lambda *_: model)
-        patch.setattr("model.training.reports.validate.checked_layout", lambda *_: type("Layout", (), {"memory": 0}))
+        patch.setattr("model.training.tools.validate.starting_point", lambda *_: Svd(model))
+        patch.setattr("model.training.tools.validate.checked_layout", lambda *_: type("Layout", (), {"memory": 0}))
         try:
             list(validate(config))
         except DataError:

@@ -14,8 +14,8 @@ import pytest
 import torch
 
 from model.data.latents import autoencoder_hash, pack_latents
+from model.families.svd.starting_point import starting_point
 from model.tasks import VideoModel
-from model.training.checkpoints.starting_point import starting_point
 from model.training.launch.history import History, Record
 from model.training.run import run
 from model.training.run_file.config_file import parse_config

@@ -13,11 +13,11 @@ from click.testing import CliRunner
 from model.commands.train import train
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample
-from model.training.checkpoints.starting_point import starting_point
+from model.families.svd.encode import Encoder
+from model.families.svd.starting_point import starting_point
 from model.training.reports.feeding import DataWait
 from model.training.run import run
 from model.training.run_file.presets import preset
-from model.training.step.encode import Encoder
 from tests.model.training.device_waits import DeviceWaits, waits_of_a_pass
 from tests.model.training.training_configs import FEW, small_run, written
 

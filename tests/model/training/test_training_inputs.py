@@ -12,16 +12,16 @@ from PIL import Image
 
 from curation.decisions.videos import draws_of
 from model.data.overlap import CLIP_DIGEST
-from model.training.checkpoints.starting_point import starting_point
-from model.training.reports.preview import preview
-from model.training.reports.validate import validate
+from model.families.svd.encode import Encoder
+from model.families.svd.starting_point import starting_point
 from model.training.run import checked_data
 from model.training.run_file.config import DataConfig
 from model.training.run_file.config_file import ConfigError, load_config
-from model.training.stage_data import precompute as precompute_module
-from model.training.stage_data.precompute import precompute
 from model.training.stage_data.samples import stage_data
-from model.training.step.encode import Encoder
+from model.training.tools import precompute as precompute_module
+from model.training.tools.precompute import precompute
+from model.training.tools.preview import preview
+from model.training.tools.validate import validate
 from tests.model.training.test_training_data import STAGE, folder_of, of_video
 from tests.model.training.training_configs import small_run, written
 from tests.model.training.training_shards import clip

@@ -17,13 +17,13 @@ from model.commands.train import train as command
 from model.data.latents import autoencoder_hash, pack_latents, posterior
 from model.data.shards import DataError
 from model.data.table import SampleTable
+from model.families.svd.encode import signed
 from model.tasks.random_model import _kl_autoencoder
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError, render
-from model.training.stage_data import precompute as precompute_module
 from model.training.stage_data.latents_check import AUTOENCODER, check_autoencoder
-from model.training.stage_data.precompute import precompute
-from model.training.step.encode import signed
+from model.training.tools import precompute as precompute_module
+from model.training.tools.precompute import precompute
 from pipelines.catalog.dataset import Dataset
 from pipelines.trainers.locations import holding
 from tests.model.training.training_configs import FEW, small_run

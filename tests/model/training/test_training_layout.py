@@ -10,6 +10,8 @@ from click.testing import CliRunner
 from torch._subclasses.fake_tensor import FakeTensorMode
 
 from model.commands.train import train
+from model.families.svd.cost import Shape
+from model.families.svd.workload import Workload
 from model.network.attention import TemporalTransformerBlock
 from model.network.unet import UNetConfig, VideoUNet
 from model.training.checkpoints.checkpoint import Checkpointer
@@ -18,12 +20,10 @@ from model.training.run import prepare, run
 from model.training.run_file.config import auto_keys
 from model.training.run_file.config_file import ConfigError, parse_config, render
 from model.training.stage import StageTrainer
-from model.training.step.cost import Shape
 from model.training.step.hardware import Hardware
 from model.training.step.layout import choose_layout
-from model.training.step.parallelize import device_mesh
-from model.training.step.update import Passes
-from model.training.step.workload import Workload
+from model.training.step.passes import Passes
+from model.training.step.sharding import device_mesh
 from tests.benchmarks.gpu_memory import svd_xt
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_shards import clip, write_shard

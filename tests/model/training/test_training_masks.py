@@ -17,7 +17,7 @@ from model.data.shards import SampleError
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.preconditioning import Denoiser
 from model.training.run import run
-from model.training.stage_data.precompute import precompute
+from model.training.tools.precompute import precompute
 from tests.model.data.small_dataset import small_dataset
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, encode, write_shard

@@ -11,10 +11,10 @@ from click.testing import CliRunner
 from curation.cluster.nodes import RayNode
 from model.commands.train import train
 from model.data.dataset import ClipDataset
-from model.training.launch._ray_cores import with_cores
-from model.training.reports.bottleneck import Links, Measurement, StageTimes, report_lines
-from model.training.reports.measure import _warm_steps
+from model.training.ray_launch._ray_cores import with_cores
 from model.training.run_file.config_file import parse_config, render
+from model.training.tools.bottleneck import Links, Measurement, StageTimes, report_lines
+from model.training.tools.measure import _warm_steps
 from tests.model.training.test_training_layout import layout_on, run_file
 from tests.model.training.training_configs import FEW, small_run, written
 

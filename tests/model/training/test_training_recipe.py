@@ -12,10 +12,10 @@ from PIL import Image
 
 from curation.decisions import presets
 from model.commands.train import train
-from model.training.checkpoints.starting_point import starting_point
+from model.families.svd.starting_point import starting_point
 from model.training.run_file.config_file import ConfigError, parse_config
-from model.training.run_file.recipe import recipe
 from model.training.stage_data.samples import stage_data
+from model.training.tools.recipe import recipe
 from tests.model.training.training_configs import small_run, written
 from tests.model.training.training_shards import clip, write_shard
 

@@ -27,7 +27,7 @@ from model.training.run import run
 from model.training.run_file.config import SavingConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.stage import NonFiniteLoss, StageTrainer
-from model.training.stage_data.precompute import precompute
+from model.training.tools.precompute import precompute
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_shards import clip, make_shards, write_shard
 

@@ -11,9 +11,9 @@ import pytest
 
 from model.training.checkpoints.checkpoint import CheckpointProblem
 from model.training.checkpoints.model_files import by_content, weight_settings
-from model.training.checkpoints.on_demand import export_checkpoint
 from model.training.checkpoints.results import load_result
 from model.training.run import is_done, run
+from model.training.tools.on_demand import export_checkpoint
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, write_shard
 

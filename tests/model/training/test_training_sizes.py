@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from model.commands.train import train
-from model.training.checkpoints import starting_point
+from model.families.svd import starting_point
 from model.training.run_file.config_file import ConfigError, parse_config
 
 

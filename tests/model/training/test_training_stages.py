@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 import torch
 
+from model.families.svd.sampling import sample_like
+from model.families.svd.starting_point import starting_point
 from model.network.key_layouts import is_temporal
 from model.tasks import ImageToVideo, Interpolation, Orbit, VideoModel
 from model.tasks.camera_lora import LoraAdapters
 from model.training import run as training_run
-from model.training.checkpoints.starting_point import starting_point
-from model.training.reports.validation import sample_like
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
 from model.training.stage import StageTrainer
@@ -97,7 +97,7 @@ def test_the_exported_model_gives_the_video_that_was_validated(
         validated.append((asked, sample_like(model, *asked)))
         return validated[-1][1]
 
-    monkeypatch.setattr("model.training.reports.validation.sample_like", sample_and_note)
+    monkeypatch.setattr("model.families.svd.family.sample_like", sample_and_note)
     stages = [f"{stage}, frames: 3, ema_decay: 0.9, learning_rate: 0.02"]
     is_lora = "camera" in stage
     if is_lora:

@@ -11,11 +11,11 @@ import torch
 
 from curation.weights.compat import ensure_torchvision
 from model.conditioning.motion import MotionBuckets
+from model.families.svd.encode import Encoder, left_out
+from model.families.svd.starting_point import starting_point
 from model.tasks import VideoModel
-from model.training.checkpoints.starting_point import starting_point
 from model.training.run_file.config_file import ConfigError
 from model.training.stage_data.samples import stage_data
-from model.training.step.encode import Encoder, left_out
 from tests.model.training.training_configs import small_run
 from tests.model.training.training_shards import encode, make_shards, write_shard
 

@@ -17,11 +17,11 @@ from curation.dataset.storage import Storage
 from model.data.shards import find_shards, member_of, open_shard
 from model.training._output import StorePath, file_sizes
 from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem
-from model.training.checkpoints.on_demand import export_checkpoint
 from model.training.launch.ranks import process_group
 from model.training.output_lock import own_output
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
+from model.training.tools.on_demand import export_checkpoint
 from pipelines.dashboard.run_page._charts import Charts, series
 from pipelines.dashboard.run_page._status import read_status
 from pipelines.dashboard.run_page.folder import RunFolder, Stage
@@ -53,7 +53,7 @@ def test_a_chain_resumes_from_the_store_and_ends_as_on_a_disk(s3_bucket, shards,
     first_line = store.read("01-a/metrics.jsonl")
     store.write("01-a/checkpoints/step-00000002/__7_0.distcp", b"left by a killed run")
     with monkeypatch.context() as patched:
-        patched.setattr("model.training.checkpoints.export._save", refuse)
+        patched.setattr("model.training.export._save", refuse)
         with pytest.raises(CheckpointProblem, match="the store is gone"):
             run(chain(url, 3))  # the result of one step is still there, and must not count
     assert str(run(chain(url, 3, lora))) == f"{url}/02-b/lora"

@@ -20,14 +20,14 @@ from model.data.table import SampleTable
 from model.training.checkpoints.manifest import CheckpointProblem
 from model.training.launch.failures import Interrupted
 from model.training.launch.signals import StopRequest
-from model.training.reports import validate as validate_module
 from model.training.run import run, update_data
 from model.training.run_file.config import DataConfig, StageDataConfig
 from model.training.run_file.config_file import ConfigError, parse_config
 from model.training.run_file.data_sources import redirected_data
-from model.training.run_file.recipe import recipe
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import DataWatch, RunData
+from model.training.tools import validate as validate_module
+from model.training.tools.recipe import recipe
 from pipelines.api.whole_job import curate
 from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards.write import export

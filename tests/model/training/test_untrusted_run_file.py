@@ -125,6 +125,6 @@ def test_a_stage_stays_in_the_output(name: str) -> None:
 
 
 def test_the_built_in_autoencoders_are_the_trainers() -> None:
-    from model.training.checkpoints.starting_point import HAAR_LEVELS
+    from model.families.svd.starting_point import HAAR_LEVELS
 
     assert BUILT_IN["autoencoder"] == {"from start", *HAAR_LEVELS}

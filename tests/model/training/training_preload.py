@@ -13,7 +13,7 @@ import torch
 import torch.utils.tensorboard
 
 from curation.weights.compat import ensure_torchvision
-from model.training.checkpoints.starting_point import starting_point
+from model.families.svd.starting_point import starting_point
 from model.training.run import memory_of
 from model.training.run_file.config_file import parse_config
 from tests.model.smallest_network import smallest_network

@@ -218,7 +218,7 @@ def test_what_cannot_be_compared_is_said_before_anything_is_trained(
 def test_a_model_that_does_not_fit_is_refused(
     dataset: Path, here: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("model.training.reports.validate.available_memory", lambda *_: 1 << 20)
+    monkeypatch.setattr("model.training.tools.validate.available_memory", lambda *_: 1 << 20)
     done = ablate(dataset, "--axis", "text", "--tiny", "-o", tmp_path / "study")
     assert done.exit_code == 2
     assert "image-to-video-320 cannot fit" in done.output

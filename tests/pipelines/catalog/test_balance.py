@@ -223,9 +223,9 @@ def test_the_trainer_trains_on_one_split_and_validates_on_the_other(topics):
     from model.data.overlap import on_validation_side
     from model.data.selection import select
     from model.data.table import SampleTable
-    from model.training.reports.validation import validation_clips
     from model.training.run_file.config import DataConfig, StageConfig
     from model.training.stage_data.samples import wanted_of
+    from model.training.validation import validation_clips
 
     clips = clipmill.open(topics).filter(SPLIT).save("split")
     clips.write_shards()

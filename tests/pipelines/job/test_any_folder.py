@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from model.training.checkpoints.starting_point import starting_point
+from model.families.svd.starting_point import starting_point
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from model.training.stage import NonFiniteLoss

@@ -8,10 +8,9 @@ from pathlib import Path
 
 import torch
 
-from model.tasks.video_model import VideoModel
 from model.training.checkpoints.checkpoint import best_step, steps_in
-from model.training.checkpoints.export import MODEL, export_stage
 from model.training.checkpoints.results import load_result
+from model.training.export import MODEL, export_stage
 from model.training.launch.ranks import process_group
 from model.training.run import prepare, stage_folder
 from model.training.run_file.config import TrainConfig
@@ -53,10 +52,10 @@ def export_checkpoint(
     if step is not None and step not in known:
         raise ConfigError(f"{folder}: no checkpoint of step {step}; there are {', '.join(map(str, known))}")
     stage = config.stages[number - 1]
-    previous: VideoModel | None = None
+    previous = None
     before = [i for i in range(1, number) if config.stages[i - 1].lora is None]
     if before:
-        previous = load_result(stage_folder(config, before[-1]) / MODEL)
+        previous = load_result(stage_folder(config, before[-1]) / MODEL, family=config.model.family)
     # On the CPU, because the run itself may fill the GPU.
     with process_group(threads=config.compute.threads, cpu=True) as ranks, torch.no_grad():
         trainer = prepare(config, stage, folder, previous, ranks, reading=True)

@@ -30,17 +30,17 @@ from curation.fetch.location import file_system
 from model.data.faults import is_passing
 from model.training._output import output_folder
 from model.training.launch import failures
-from model.training.launch._ports import HostUnreachable
-from model.training.launch._ray_backend import NodeAddressConfig
-from model.training.launch._ray_environment import forwarded_variables
-from model.training.launch._ray_mailbox import Arrival, Line, Link, Mailbox, Stopped
-from model.training.launch._ray_nodes import Placement, Room
-from model.training.launch._ray_rank import PermanentError, RankOrder, run_rank
 from model.training.launch.failures import Interrupted
 from model.training.launch.history import FAULTS_OF_A_BAD_HOST, Fault, History, Position
+from model.training.launch.ports import HostUnreachable
 from model.training.launch.ranks import backend_for
 from model.training.launch.signals import StopRequest
 from model.training.output_lock import RUN_ID
+from model.training.ray_launch._ray_backend import NodeAddressConfig
+from model.training.ray_launch._ray_environment import forwarded_variables
+from model.training.ray_launch._ray_mailbox import Arrival, Line, Link, Mailbox, Stopped
+from model.training.ray_launch._ray_nodes import Placement, Room
+from model.training.ray_launch._ray_rank import PermanentError, RankOrder, run_rank
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import render
 

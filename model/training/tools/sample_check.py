@@ -10,16 +10,16 @@ from concurrent.futures import ThreadPoolExecutor
 import numpy as np
 
 from curation.machine import cpu_count
-from model.conditioning.text import split_prompt
 from model.data.dataset import MAX_REPLACEMENTS, ClipDataset, Source
 from model.data.decode import CannotRead, check_clip
 from model.data.order import EpochOrder, MixedOrder
 from model.data.shards import MEDIA, DataError, SampleError, member_of
+from model.training.family import family_class
 from model.training.reports.held_out import read_held_out, spread_over
 from model.training.reports.metrics import with_progress
-from model.training.reports.validation import clips_to_sample, read_to_sample
 from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.stage_data.samples import StageData
+from model.training.validation import clips_to_sample, read_to_sample
 
 _AT_ONCE = 256  # samples that wait for a thread
 SAMPLE_CLIPS = 256
@@ -41,6 +41,7 @@ class SampleCheck:
         self.cut_captions = set[tuple[str, str]]()
         self._tokens: int | None = None
         self._config, self._ranks = config, ranks
+        self._split_caption = family_class(config.model.family).split_caption
         self._sound = set[tuple[str, int]]()
 
     def __call__(self, stage: StageConfig, data: StageData, tokens: int | None = None) -> int:
@@ -96,7 +97,7 @@ class SampleCheck:
         row, url = source.table.row(number), source.table.urls[source.table.shard_of(number)]
         try:
             caption = dataset.read(source, number, number).caption
-            if self._tokens and split_prompt(caption, self._tokens)[1]:
+            if self._tokens and self._split_caption(caption, self._tokens)[1]:
                 self.cut_captions.add((url, row["key"]))
             if row["txt_offset"] is not None:
                 member_of(url, row, "txt")

@@ -17,11 +17,11 @@ import torch
 import torch.distributed as dist
 
 from model.data.buckets import Bucket
+from model.training.launch.compiler_faults import unwrapped
 from model.training.launch.failures import CompilerFailed
 from model.training.launch.ranks import Ranks
-from model.training.step.compiler_faults import unwrapped
 from model.training.step.layout import Layout
-from model.training.step.update import Passes
+from model.training.step.passes import Passes
 
 log = logging.getLogger("clipmill.train")
 _NCCL_BYTES = 2 * 2**30  # its buffers come with the first collective operation

@@ -9,12 +9,13 @@ from dataclasses import dataclass, replace
 from model.conditioning.latents import KLAutoencoder
 from model.data.buckets import Bucket
 from model.data.buckets import sizes as bucket_sizes
+from model.families.svd.cost import Shape, estimate_memory, network_sizes, step_flops
+from model.families.svd.encode import frozen_parts
 from model.network.key_layouts import is_temporal
 from model.network.unet import UNetConfig
 from model.tasks.video_model import VideoModel
 from model.training.run_file.config import ComputeConfig, StageConfig
-from model.training.step.cost import MemoryEstimate, Shape, estimate_memory, network_sizes, step_flops
-from model.training.step.encode import frozen_parts
+from model.training.step.costs import MemoryEstimate, NetworkSizes, StageCosts
 
 _LORA_SHARE = 0.01  # of the network's parameters
 
@@ -26,7 +27,7 @@ def is_trained(stage: StageConfig, name: str) -> bool:
 
 
 @dataclass(frozen=True)
-class Workload:
+class Workload(StageCosts):
     """A stage with its model. It holds no weights."""
 
     stage: StageConfig
@@ -60,15 +61,9 @@ class Workload:
         )
 
     @property
-    def largest_first(self) -> list[Bucket]:
-        """The shapes of its batches, by their pixels. The first one decides the memory."""
-        buckets = self.buckets or [Bucket(self.stage.frames, self.stage.height, self.stage.width)]
-        return sorted(buckets, key=lambda each: each.frames * each.height * each.width, reverse=True)
-
-    @property
-    def blocks(self) -> int:
-        """How many blocks of the network can be recomputed."""
-        return network_sizes(self.network).blocks
+    def sizes(self) -> NetworkSizes:
+        """Single images leave the temporal layers out."""
+        return network_sizes(self.network, self.stage.frames == 1)
 
     @property
     def sample_flops(self) -> float:
@@ -86,26 +81,3 @@ class Workload:
             trained_share=self.trained_share, ema=self.stage.ema_decay > 0, frozen=self.frozen_bytes,
             lora=self.stage.lora is not None,
         )  # fmt: skip
-
-    def micro_steps(self, compute: ComputeConfig, ranks: int) -> int:
-        """Return how many passes each rank makes in a step."""
-        return -(-self.stage.global_batch // (compute.micro_batch * ranks))
-
-    def bytes_among_shards(self, compute: ComputeConfig, ranks: int) -> float:
-        """Return what a rank sends in a step to gather weights and to reduce gradients, in a ring."""
-        sizes, shards = network_sizes(self.network, self.stage.frames == 1), ranks // compute.replicate
-        steps = self.micro_steps(compute, ranks)
-        weights = sizes.used * (2 if compute.precision == "bf16" else 4)
-        gathers = 2 * steps if compute.reshard_after_forward else 1
-        reductions = 1 if compute.defer_reduce else steps
-        return (shards - 1) / shards * (gathers * weights + reductions * self.gradient_bytes)
-
-    def bytes_among_replicas(self, compute: ComputeConfig, ranks: int) -> float:
-        """Return what a rank sends in a step to add up its shard of the gradients, in a ring."""
-        replicas = compute.replicate
-        return 2 * (replicas - 1) / replicas * self.gradient_bytes / (ranks // replicas)
-
-    @property
-    def gradient_bytes(self) -> float:
-        """The size of all gradients, in float32."""
-        return 4 * self.trained_share * network_sizes(self.network).parameters

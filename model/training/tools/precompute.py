@@ -30,12 +30,12 @@ from curation.clips.mask import MASK
 from curation.dataset import shard_summary
 from curation.dataset.copies import LATENTS_NOTE, clips_in_latents, note_copy
 from curation.dataset.storage import Storage
-from model.conditioning.latents import Autoencoder
 from model.data.dataset import ClipDataset
-from model.data.latents import autoencoder_hash, latent_mask, pack_latents, posterior
+from model.data.latents import Autoencoder, autoencoder_hash, latent_mask, pack_latents, posterior
 from model.data.origins import datasets_of, latents_note
 from model.data.overlap import CLIP_DIGEST, clip_digest, video_of
 from model.data.randomness import Streams, ordinal_of
+from model.data.sample import signed
 from model.data.selection import Selection
 from model.data.shards import (
     FULL_INDEX,
@@ -50,7 +50,7 @@ from model.data.shards import (
     write_index,
 )
 from model.network._device import default_device
-from model.training.checkpoints.starting_point import starting_point
+from model.training.family import starting_point
 from model.training.reports.held_out import fixed_reader, source_of
 from model.training.reports.metrics import with_progress
 from model.training.run_file.config import StageConfig, TrainConfig
@@ -59,7 +59,7 @@ from model.training.run_file.data_sources import redirected
 from model.training.stage_data.latents_check import AUTOENCODER
 from model.training.stage_data.samples import StageData, stage_data
 from model.training.stage_data.stage_shards import held_out_shards
-from model.training.step.encode import frozen, signed
+from model.training.step.encoding import frozen
 
 log = logging.getLogger("clipmill.train")
 _KEY = "latents_key"
@@ -108,10 +108,19 @@ def precompute(config: TrainConfig, stage_name: str | None, output: str, *, rank
     stage = config.stages[0] if stage_name is None else stage_called(config, stage_name)
     device = default_device(rank % max(1, torch.cuda.device_count()))
     model = starting_point(config, stage, None)
+    if model.autoencoder is None:
+        raise ConfigError(f"model.family: {config.model.family} has no autoencoder, so there is nothing to precompute")
     if isinstance(model.autoencoder, torch.nn.Module):
         model.autoencoder.to(device)
     held_out = held_out_shards(config)
-    data = stage_data(config.data, stage, seed=config.seed, size_multiple=model.size_multiple, held_out=held_out)
+    data = stage_data(
+        config.data,
+        stage,
+        seed=config.seed,
+        size_multiple=model.size_multiple,
+        held_out=held_out,
+        motion=model.needs_motion,
+    )
     if latents := data.table.shards_of_latents():
         shard = data.table.urls[latents[0]]
         raise DataError(f"{shard}: holds latents already; set data.shards to the shards of clips they were made of")

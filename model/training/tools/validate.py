@@ -4,26 +4,21 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from dataclasses import replace
 
 import torch
 
 from curation.machine import cpu_count
-from model.conditioning.text import context_length_of
 from model.data.shards import DataError
-from model.network._device import default_device
-from model.network.activation_memory import available_memory
-from model.tasks.video_model import VideoModel
-from model.training.checkpoints.starting_point import starting_point
+from model.network._device import available_memory, default_device
+from model.training.family import Family, starting_point
 from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.weights_and_biases import check_wandb
 from model.training.run import NO_HELD_OUT_LOSS, check_trainable, checked_data, checked_layout
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError, check_ranks
-from model.training.stage_data.sample_check import SAMPLE_CLIPS, SampleCheck
-from model.training.step.encode import Encoder
 from model.training.step.hardware import H100_TFLOPS, Hardware, even_nodes
+from model.training.tools.sample_check import SAMPLE_CLIPS, SampleCheck
 
 _GPUS_PER_NODE, _CORES_PER_GPU = 8, 12  # of a usual node of H100s
 
@@ -51,7 +46,7 @@ def validate(
     check_wandb(config)
     hardware = described_hardware(config, ranks, memory_gib, nodes, cores)
     free = hardware.memory
-    previous: VideoModel | None = None
+    previous: Family | None = None
     sample_check = SampleCheck(config, ranks, None if every_clip else SAMPLE_CLIPS)
     for stage in config.stages:
         check_ranks(config, stage, ranks)
@@ -62,21 +57,21 @@ def validate(
         check_trainable(stage, model)
         data = checked_data(config, stage, model)
         layout = checked_layout(config, stage, model, hardware, data.buckets)
-        tokens = context_length_of(model.text_encoder) if stage.task == "text_to_video" else None
+        tokens = model.caption_tokens if stage.task == "text_to_video" else None
         try:
             replaced = 0 if quick else sample_check(stage, data, tokens)
         except DataError as error:
             raise DataError(f"stage {stage.name}: {error}") from error
         samples = sum(map(len, data.dataset.plan.orders))
         epochs = stage.steps * stage.global_batch / max(1, samples)
-        parameters = sum(p.numel() for p in model.unet.parameters())
+        parameters = sum(p.numel() for p in model.network.parameters())
         yield (
             f"{stage.name}: {data.summary}; {stage.steps} steps of {stage.global_batch} are {epochs:.1f} epochs; "
             f"{parameters / 1e6:,.1f} M parameters; about {layout.memory} per rank of {free / 2**30:.1f} GiB"
         )
         notes = [f"layout: {layout}", data.advice, *data.warnings]
         if hardware.has_gpus and not quick:
-            encoder = Encoder(model, stage, data.streams, torch.device("cpu"))
+            encoder = model.encoder(stage, data.streams, torch.device("cpu"), config.compute)
             notes.append(cores_line(layout, sample_cost(data.dataset, encoder)))
         if len(data.selections) > 1:
             notes += data.usage_lines(stage.steps)
@@ -95,7 +90,7 @@ def validate(
             notes.append(f"held out: {data.held_out}" if data.held_out else NO_HELD_OUT_LOSS)
         yield from (f"{stage.name}: {note}" for note in notes if note)
         if stage.lora is None:
-            previous = replace(model)
+            previous = model
 
 
 def described_hardware(

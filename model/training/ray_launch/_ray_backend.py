@@ -6,8 +6,8 @@ from typing import Any
 from ray.train.torch import TorchConfig
 from ray.util import get_node_ip_address
 
-from model.training.launch._gloo import allow_many_sockets, listen_at
-from model.training.launch._ports import Blocked, Endpoint, PortProbe, raise_if_blocked
+from model.training.launch.gloo import allow_many_sockets, listen_at
+from model.training.launch.ports import Blocked, Endpoint, PortProbe, raise_if_blocked
 from model.training.launch.signals import StopRequest, stop_on_signal
 
 worker_stop = StopRequest()  # a worker is a process, and serves one attempt

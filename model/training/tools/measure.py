@@ -23,18 +23,17 @@ import torch
 import torch.distributed as dist
 
 from model.data.loader import load_batches
-from model.tasks.video_model import VideoModel
 from model.training._output import file_sizes, output_folder, remove_empty_folders, remove_files, write_file
-from model.training.checkpoints.starting_point import starting_point
+from model.training.family import Family, starting_point
 from model.training.launch.ranks import Ranks, process_group
-from model.training.reports.bottleneck import Links, Measurement, StageTimes, describe_machines
-from model.training.reports.compiled_gradients import compare_gradients
 from model.training.reports.feeding import sample_cost
 from model.training.reports.metrics import peak_memory
 from model.training.run import prepare, stage_folder
 from model.training.run_file.config import TrainConfig, data_of
 from model.training.stage import StageTrainer
 from model.training.step.hardware import Hardware
+from model.training.tools.bottleneck import Links, Measurement, StageTimes, describe_machines
+from model.training.tools.compiled_gradients import compare_gradients
 
 log = logging.getLogger("clipmill.train")
 REPORT = "report.json"
@@ -88,7 +87,7 @@ def scratch_run(config: TrainConfig, name: str, *, removes: bool = True) -> Iter
             remove_empty_folders(scratch if was_there else output)
 
 
-def _measure_stage(config: TrainConfig, number: int, previous: VideoModel | None, ranks: Ranks) -> StageTimes:
+def _measure_stage(config: TrainConfig, number: int, previous: Family | None, ranks: Ranks) -> StageTimes:
     """The slowest rank's times count."""
     stage = config.stages[number - 1]
     trainer = prepare(config, stage, stage_folder(config, number), previous, ranks)

@@ -1,8 +1,7 @@
-"""What training leaves behind: a model directory in diffusers' layout, or a LoRA in peft's, of the averaged weights."""
+"""What training leaves behind: a model or a LoRA of the averaged weights, in the format of its family."""
 
 from __future__ import annotations
 
-import copy
 import json
 import tempfile
 from contextlib import nullcontext
@@ -13,20 +12,15 @@ import torch
 from safetensors import SafetensorError
 from torch import nn
 
-from curation.weights.unfilled import Unfilled
 from model.data.faults import is_passing
-from model.network.checkpoints import CheckpointError
-from model.network.unet import VideoUNet
-from model.tasks.camera_lora import add_lora, save_lora
-from model.tasks.model_directory import write_files
-from model.tasks.video_model import VideoModel
+from model.errors import CheckpointError
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder
-from model.training.checkpoints._publish import publish, scratch_for
 from model.training.checkpoints.manifest import CheckpointProblem, Manifest, PassingCheckpointProblem, parse_manifest
-from model.training.checkpoints.results import LOADED_FIRST, kind_of, record_result
+from model.training.checkpoints.publish import publish, scratch_for
 from model.training.checkpoints.results import LORA as LORA
 from model.training.checkpoints.results import MODEL as MODEL
+from model.training.checkpoints.results import kind_of, record_result
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
 from model.training.step.ema import whole
@@ -46,12 +40,12 @@ def export_stage(trainer: StageTrainer, destination: Folder) -> Folder:
     averaged = trainer.ema.swapped_in() if trainer.ema is not None else nullcontext()
     with averaged, torch.no_grad():
         weights = {}
-        for name, parameter in trainer.model.unet.named_parameters():
+        for name, parameter in trainer.family.network.named_parameters():
             if _wanted(trainer, parameter):
                 gathered = whole(parameter)
                 if trainer.ranks.first:  # the others only help to gather, which spares their hosts' memory
                     weights[name] = gathered.to("cpu", copy=True)
-        # The mask embedding and a learned c_in are copied while writing, and must be the averages too.
+        # The family's extras are copied while writing, and must be the averages too.
         on_first_rank(partial(_write_result, trainer, weights, destination), trainer.ranks.control)
     return destination
 
@@ -61,7 +55,7 @@ def _write_result(trainer: StageTrainer, weights: dict[str, torch.Tensor], desti
     try:
         with scratch_for(destination) as scratch:
             _save(trainer, weights, scratch / "result")
-            publish(scratch / "result", destination, last=LOADED_FIRST[kind])
+            publish(scratch / "result", destination, last=trainer.family.loaded_first(trainer.stage))
             if destination == trainer.folder / kind:
                 record_result(trainer.folder, _manifest_of(trainer), scratch / "result")
     except (OSError, SafetensorError, CheckpointError) as error:
@@ -80,16 +74,7 @@ def _manifest_of(trainer: StageTrainer) -> Manifest:
 
 
 def _save(trainer: StageTrainer, weights: dict[str, torch.Tensor], folder: Path) -> None:
-    with torch.device("meta"), Unfilled():
-        network = VideoUNet(trainer.model.unet.config)
-    lora = trainer.stage.lora
-    if lora is not None:
-        add_lora(network, name="camera", rank=lora.rank, alpha=lora.alpha)
-        network.load_state_dict(weights, strict=False, assign=True)
-        save_lora(network, folder, name="camera")
-    else:
-        network.load_state_dict(weights, assign=True)
-        write_files(_parts(trainer, network), folder)
+    trainer.family.export(trainer.stage, weights, folder)
     if versions := trainer.versions.get(VERSIONS):
         record = {"versions": versions}
         if earlier := trainer.versions.get(EARLIER_VERSIONS):
@@ -99,16 +84,3 @@ def _save(trainer: StageTrainer, weights: dict[str, torch.Tensor], folder: Path)
 
 def _wanted(trainer: StageTrainer, parameter: nn.Parameter) -> bool:
     return trainer.stage.lora is None or parameter.requires_grad
-
-
-def _parts(trainer: StageTrainer, network: VideoUNet) -> VideoModel:
-    model = trainer.model
-    return VideoModel(
-        description=model.description,
-        unet=network,
-        autoencoder=model.autoencoder,
-        image_encoder=model.image_encoder,
-        text_encoder=model.text_encoder,
-        input_scale=copy.deepcopy(model.input_scale),
-        mask_embedding=copy.deepcopy(model.mask_embedding),
-    )

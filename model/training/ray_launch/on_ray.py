@@ -54,8 +54,8 @@ def ray_train(
         import ray
 
         from curation.cluster.view import live_nodes
-        from model.training.launch._ray_cores import with_cores
-        from model.training.launch._ray_driver import Driver
+        from model.training.ray_launch._ray_cores import with_cores
+        from model.training.ray_launch._ray_driver import Driver
 
         if gpus is None:
             resources = ray.cluster_resources()
@@ -68,14 +68,14 @@ def ray_train(
 
 def cores_of_a_rank(config: TrainConfig, nodes: Sequence[RayNode], workers: int, *, gpus: bool) -> int:
     """Return the cores that `ray_train` would ask for on these nodes, for each of at most so many workers."""
-    from model.training.launch._ray_cores import with_cores
+    from model.training.ray_launch._ray_cores import with_cores
 
     return with_cores(config, nodes, workers, gpus=gpus)[1]
 
 
 def measure_on_ray(config: TrainConfig, *, ranks: int, gpus: bool | None, address: str | None) -> dict[str, Any]:
     """Start the ranks of `validate --measure` on a Ray cluster, and return their report."""
-    from model.training.reports.measure import REPORT, scratch_run
+    from model.training.tools.measure import REPORT, scratch_run
 
     with scratch_run(config, secrets.token_hex(4)) as scratch:
         ray_train(scratch, workers=ranks, gpus=gpus, address=address, retries=0, measures=True)

@@ -3,13 +3,13 @@
 import os
 from typing import NamedTuple
 
-from model.training.launch._ray_backend import worker_stop
-from model.training.launch._ray_mailbox import Link, Stopped
 from model.training.launch.failures import Interrupted, is_permanent
 from model.training.output_lock import RUN_ID
-from model.training.reports.measure import measure_into_output
+from model.training.ray_launch._ray_backend import worker_stop
+from model.training.ray_launch._ray_mailbox import Link, Stopped
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
+from model.training.tools.measure import measure_into_output
 
 
 class PermanentError(Exception):

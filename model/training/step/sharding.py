@@ -6,8 +6,9 @@ Order matters: checkpointing first (inside the block), then compilation of the b
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -17,9 +18,6 @@ from torch.distributed.device_mesh import DeviceMesh
 from torch.distributed.fsdp import FSDPModule, MixedPrecisionPolicy, fully_shard
 from torch.utils.checkpoint import CheckpointPolicy, checkpoint, create_selective_checkpoint_contexts
 
-from model.network.attention import Attention, VideoTransformer
-from model.network.key_layouts import is_temporal
-from model.network.unet import VideoUNet
 from model.training._groups import shared_mesh
 from model.training.run_file.config import ComputeConfig
 from model.training.step.ordered_reduce import OrderedReduceScatter
@@ -36,40 +34,66 @@ KEPT = {
     aten._scaled_dot_product_cudnn_attention.default,
     aten._scaled_dot_product_flash_attention_for_cpu.default,
 }
+_MOST_SHAPES = 16  # of a stage: its buckets, of clips and of images
 
 
-def checkpoint_blocks(network: VideoUNet, mode: str, count: int | None = None) -> None:
-    """Recompute residual blocks and transformers, spatial and temporal, in the backward pass: all, or `count`."""
+@dataclass(frozen=True)
+class Blocks:
+    """The repeated parts of a network."""
+
+    units: Sequence[tuple[nn.Module, ...]]
+    """Modules that run one right after the other, and are sharded together. The rest of the network is one unit."""
+    to_recompute: Sequence[nn.Module]
+    """Those that free the most memory for their arithmetic come first."""
+    unused: set[nn.Parameter] = field(default_factory=set)
+    """Parameters that the stage never reads. They are not sharded, and stay on the host."""
+    is_random: bool = True
+    """Whether a block may draw random numbers, as dropout does. They are then replayed when it is recomputed."""
+    compile: Callable[..., None] | None = None
+    """Takes the options of `torch.compile`, in place of compiling each of `to_recompute`."""
+    suit_cpus: Callable[[Any], None] | None = None
+    """Adapts the network to bfloat16 on CPUs."""
+
+    @classmethod
+    def each_alone(cls, modules: Iterable[nn.Module], *, is_random: bool = True) -> Blocks:
+        """Return blocks that are sharded, recomputed and compiled one by one, like a transformer's."""
+        listed = list(modules)
+        return cls([(module,) for module in listed], listed, is_random=is_random)
+
+
+def recompute(blocks: Blocks, mode: str, count: int | None = None) -> None:
+    """Recompute blocks in the backward pass: all, or `count`. `mode`: as `compute.checkpointing`."""
     if mode == "none":
         return
-    context = partial(create_selective_checkpoint_contexts, _keep_products) if mode == "selective" else None
-    for block in blocks_to_recompute(network)[:count]:
-        block.forward = _recomputed(block.forward, context)  # type: ignore[method-assign]
+    options: dict[str, Any] = {"use_reentrant": False, "preserve_rng_state": blocks.is_random}
+    if mode == "selective":
+        options["context_fn"] = partial(create_selective_checkpoint_contexts, _keep_products)
+    for block in blocks.to_recompute[:count]:
+        block.forward = _recomputed(block.forward, options)  # type: ignore[method-assign]
 
 
-def blocks_to_recompute(network: VideoUNet) -> list[nn.Module]:
-    """Return all blocks, the narrowest first: these free the most memory for the arithmetic that they cost again."""
+def _recomputed(forward: Callable[..., Any], options: dict[str, Any]) -> Callable[..., Any]:
+    def run(*args: Any, **named: Any) -> Any:
+        return checkpoint(forward, *args, **options, **named) if torch.is_grad_enabled() else forward(*args, **named)
 
-    def channels(block: Any) -> int:
-        norm = block.norm if isinstance(block, VideoTransformer) else block.spatial_res_block.norm2
-        return int(norm.num_channels)
+    return run
 
-    return sorted((block for unit in network.fsdp_units() for block in unit), key=channels)
+
+def _compile(blocks: Blocks) -> None:
+    torch.compiler.reset()  # what earlier stages compiled would count against the limit
+    # A stage has one shape, or a few (buckets): each is compiled for itself. Symbolic ones fail in the compiler.
+    if blocks.compile is not None:
+        blocks.compile(dynamic=False)
+        return
+    limit = torch._dynamo.config
+    limit.recompile_limit = max(limit.recompile_limit, _MOST_SHAPES * len(blocks.to_recompute))
+    limit.accumulated_recompile_limit = max(limit.accumulated_recompile_limit, limit.recompile_limit)
+    for block in blocks.to_recompute:
+        block.compile(dynamic=False)
 
 
 def _keep_products(context: Any, op: Any, *args: Any, **kwargs: Any) -> CheckpointPolicy:
     return CheckpointPolicy.MUST_SAVE if op in KEPT else CheckpointPolicy.PREFER_RECOMPUTE
-
-
-def _recomputed(forward: Callable[..., Any], context: Callable[[], Any] | None) -> Callable[..., Any]:
-    options: dict[str, Any] = {"use_reentrant": False, "preserve_rng_state": False}  # there is no dropout to replay
-    if context is not None:
-        options["context_fn"] = context
-
-    def run(*args: Any) -> Any:
-        return checkpoint(forward, *args, **options) if torch.is_grad_enabled() else forward(*args)
-
-    return run
 
 
 def device_mesh(compute: ComputeConfig, world: int, device: torch.device) -> DeviceMesh:
@@ -86,49 +110,34 @@ def device_mesh(compute: ComputeConfig, world: int, device: torch.device) -> Dev
     return shared_mesh(device.type, shape, ("replicate", "shard"))
 
 
-def _suit_cpus(network: VideoUNet) -> None:
-    """Two kernels of PyTorch's CPU build are slow in bfloat16 (measured on one core of a Zen 4): the backward pass of
-    attention takes 2 to 4 times as long as in float32, that of group normalisation of channels-last tensors 15 times as
-    long as of contiguous ones."""
-    for module in network.modules():
-        if isinstance(module, Attention):
-            module.in_float32 = True
-        elif isinstance(module, nn.GroupNorm):
-            module.register_forward_pre_hook(lambda _module, args: tuple(x.contiguous() for x in args))
-
-
 def parallelize(
-    network: VideoUNet, compute: ComputeConfig, mesh: DeviceMesh, *, exact: bool, images_only: bool = False
+    network: nn.Module, blocks: Blocks, compute: ComputeConfig, mesh: DeviceMesh, *, exact: bool
 ) -> list[OrderedReduceScatter]:
     """Apply all three. Returns the reductions that begin_step() must be called on (only with `exact` on several ranks).
 
     One rank in float32 needs no FSDP; one rank in bfloat16 gets it for its mixed precision.
-
-    Args:
-        images_only: the temporal layers never run, so they are not sharded, and stay on the host.
     """
-    checkpoint_blocks(network, compute.checkpointing, compute.checkpointed_blocks)
+    recompute(blocks, compute.checkpointing, compute.checkpointed_blocks)
     if compute.compile:
-        torch.compiler.reset()  # what earlier stages compiled would count against the limit
-        # A stage has one shape, or a few (buckets): each is compiled for itself. Symbolic ones fail in the compiler.
-        network.compile_blocks(dynamic=False)
+        _compile(blocks)
     if mesh.size() == 1 and compute.precision == "fp32":
         network.to(mesh.device_type)
         if exact:
-            for unit in network.fsdp_units():
+            for unit in blocks.units:
                 unit[0].register_forward_pre_hook(_group_inputs)
         return []
     low = torch.bfloat16 if compute.precision == "bf16" else None
-    if low is not None and mesh.device_type == "cpu":
-        _suit_cpus(network)
-    # Inputs are cast by the network itself, which keeps c_noise and the scalar conditions in float32.
+    if low is not None and mesh.device_type == "cpu" and blocks.suit_cpus is not None:
+        blocks.suit_cpus(network)
+    # Inputs are cast by the network itself, which keeps its noise level and scalar conditions in float32.
     policy = MixedPrecisionPolicy(param_dtype=low, reduce_dtype=torch.float32, cast_forward_inputs=False)
     reshard = reshards(network, compute, mesh)
-    unused = {p for name, p in network.named_parameters() if images_only and is_temporal(name)}
     # True of the network's output, and harmless: nothing changes it in place.
     warnings.filterwarnings("ignore", message="FSDP2-wrapped module .* returned a view tensor")
-    shard = partial(fully_shard, mesh=mesh, mp_policy=policy, reshard_after_forward=reshard, ignored_params=unused)
-    for unit in network.fsdp_units():
+    shard = partial(
+        fully_shard, mesh=mesh, mp_policy=policy, reshard_after_forward=reshard, ignored_params=blocks.unused
+    )
+    for unit in blocks.units:
         shard(list(unit) if len(unit) > 1 else unit[0])
     shard(network)
     reductions = []
@@ -144,17 +153,17 @@ def parallelize(
     return reductions
 
 
-def reshards(network: VideoUNet, compute: ComputeConfig, mesh: DeviceMesh) -> bool:
+def reshards(network: nn.Module, compute: ComputeConfig, mesh: DeviceMesh) -> bool:
     """Whether gathered weights are freed after each use.
 
     A rank that shards with no other keeps them to save a second cast, unless they merely duplicate frozen bf16 ones.
     """
-    duplicates = compute.precision == "bf16" and network.conv_in.weight.dtype == torch.bfloat16
+    duplicates = compute.precision == "bf16" and any(p.dtype == torch.bfloat16 for p in network.parameters())
     return compute.reshard_after_forward and (mesh.size(mesh.ndim - 1) > 1 or duplicates)
 
 
 @contextmanager
-def evaluating(network: VideoUNet) -> Iterator[None]:
+def evaluating(network: nn.Module) -> Iterator[None]:
     """Run the network without gradients, and uncompiled: compiling other shapes takes longer than evaluating them."""
     was_training = network.training
     network.eval()
@@ -164,7 +173,7 @@ def evaluating(network: VideoUNet) -> Iterator[None]:
     network.train(was_training)
 
 
-def forget_gathered(network: VideoUNet) -> None:
+def forget_gathered(network: nn.Module) -> None:
     """Free the gathered weights that a pass without a backward one leaves behind where they are not given back after it
     (`reshard_after_forward`): FSDP2 would go on with them, whatever has become of the weights since."""
     for module in network.modules():

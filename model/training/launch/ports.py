@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import torch.distributed as dist
 
-from model.training.launch._gloo import listening_address
+from model.training.launch.gloo import listening_address
 
 _CONNECT_S = 20.0  # Linux sends the first packet at least five times in this time
 

@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 
 import torch
 
-from model.training.reports.compiled_gradients import GradientDifference
 from model.training.reports.feeding import ways_to_feed
 from model.training.step.hardware import Hardware
 from model.training.step.layout import ASSUMED_MFU, LEAST_MICRO_STEP_S, Layout
+from model.training.tools.compiled_gradients import GradientDifference
 
 _NOTABLE = 0.15  # of a step, from which a part other than the network is the bottleneck
 _RDMA_GB_S = 5.0  # for each rank; 200 Gbit/s for 8 GPUs, or TCP, give less

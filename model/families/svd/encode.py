@@ -9,8 +9,7 @@ All that costs CPU time is in `Encoder.arrays`, which the decoding processes run
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -23,13 +22,14 @@ from model.conditioning.motion import DEFAULT, UNSCORED_BUCKET, MotionBuckets
 from model.data.buckets import Bucket
 from model.data.latents import latent_mask, posterior
 from model.data.randomness import Purpose, Streams
-from model.data.sample import TrainingSample
+from model.data.sample import TrainingSample, signed
 from model.diffusion.noise import LogNormal
 from model.network._device import to_device
 from model.tasks import image_to_video, interpolation, text_to_video
 from model.tasks.orbit import FPS, MOTION_BUCKET
 from model.tasks.video_model import VideoModel
 from model.training.run_file.config import StageConfig
+from model.training.step.encoding import frozen, tensors_of
 
 
 @dataclass
@@ -118,7 +118,7 @@ class Encoder:
 
     def __call__(self, samples: Sequence[TrainingSample]) -> EncodedBatch:
         """Encode B samples of one shape."""
-        tensors = [sample.tensors or self._on_device(sample) for sample in samples]
+        tensors = [tensors_of(sample, self) for sample in samples]
         with torch.no_grad():
             mean, std = self._posterior(tensors)
             x0 = (mean + std * _stacked(tensors, Purpose.POSTERIOR)) * self.model.autoencoder.scaling_factor
@@ -153,9 +153,6 @@ class Encoder:
 
     def _bucket(self, score: float) -> float:
         return float(self._motion.bucket(score) if np.isfinite(score) else UNSCORED_BUCKET)
-
-    def _on_device(self, sample: TrainingSample) -> dict[str, Tensor]:
-        return {name: torch.from_numpy(array).to(self.device) for name, array in self.arrays(sample).items()}
 
     def _posterior(self, tensors: Sequence[dict[str, Tensor]]) -> tuple[Tensor, Tensor]:
         """Mean and standard deviation, (B, T, C, h, w) each, of samples that may have them already."""
@@ -224,13 +221,6 @@ class Encoder:
         return torch.stack([torch.as_tensor(self._normal(purpose, sample, ())) for sample in samples])
 
 
-@contextmanager
-def frozen(device: torch.device, precision: str) -> Iterator[None]:
-    """Run frozen networks in `fp32` or `bf16`. Their weights are not cast, since they are exported with the model."""
-    with torch.no_grad(), torch.autocast(device.type, torch.bfloat16) if precision == "bf16" else nullcontext():
-        yield
-
-
 def left_out(draws: np.ndarray, context: float, concat: float) -> tuple[np.ndarray, np.ndarray]:
     """Whether each sample goes without its tokens, and without its conditioning latent: (B,) bool each.
 
@@ -243,11 +233,6 @@ def left_out(draws: np.ndarray, context: float, concat: float) -> tuple[np.ndarr
     """
     both = min(context, concat) / 2
     return draws < context, (draws - context + both) % 1 < concat
-
-
-def signed(frames: Tensor) -> Tensor:
-    """RGB uint8 (T, H, W, 3) -> float32 (T, 3, H, W) on [-1, 1]."""
-    return frames.permute(0, 3, 1, 2).float() / 127.5 - 1
 
 
 def _ends(tensors: dict[str, Tensor]) -> Tensor:

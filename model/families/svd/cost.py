@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
-from typing import Any, NamedTuple
+from typing import Any
 
 import torch
 from torch import Tensor
@@ -21,12 +21,14 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils.flop_counter import FlopCounterMode
 
 from curation.weights.unfilled import Unfilled
+from model.families.svd.blocks import blocks_to_recompute, checkpoint_blocks
 from model.network.activation_memory import ActivationBytes, count_activations
 from model.network.key_layouts import is_temporal
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks.camera_lora import TEMPORAL_ATTENTION
 from model.training.run_file.config import ComputeConfig
-from model.training.step.parallelize import KEPT, blocks_to_recompute, checkpoint_blocks
+from model.training.step.costs import MemoryEstimate, NetworkSizes, weight_memory
+from model.training.step.sharding import KEPT
 
 SMALL_CHANNELS, SMALL_PLACES = 64, 1024
 """Networks and batches up to this size (batch x frames x height x width) are run on the CPU to count their bytes."""
@@ -139,15 +141,6 @@ def _without_memory(config: UNetConfig, shape: Shape, dtype: torch.dtype) -> tup
     return network, partial(network.__call__, *inputs, image_only=shape.frames == 1)
 
 
-class NetworkSizes(NamedTuple):
-    """Numbers of parameters, and of blocks."""
-
-    parameters: int
-    used: int  # by the stage: single images leave the temporal layers out
-    largest_unit: int  # of those that are sharded together
-    blocks: int
-
-
 @lru_cache
 def network_sizes(config: UNetConfig, images_only: bool = False) -> NetworkSizes:
     """Count a network without building its weights."""
@@ -158,27 +151,6 @@ def network_sizes(config: UNetConfig, images_only: bool = False) -> NetworkSizes
     largest = max(sum(p.numel() for block in unit for p in block.parameters() if p in used) for unit in units)
     parameters = sum(p.numel() for p in network.parameters())
     return NetworkSizes(parameters, sum(p.numel() for p in used), largest, sum(map(len, units)))
-
-
-@dataclass(frozen=True)
-class MemoryEstimate:
-    """Bytes of one rank."""
-
-    frozen: int  # autoencoder and encoder, whole on every rank
-    states: int  # weights, gradients, optimizer, averages, sharded
-    gathered: int  # in the compute precision, two units or all of the network; and the gradients on their way
-    activations: int
-    recompute: int
-
-    @property
-    def total(self) -> int:
-        """Everything; real peaks add workspace and fragmentation, some 10 to 20 %."""
-        return self.frozen + self.states + self.gathered + self.activations + self.recompute
-
-    def __str__(self) -> str:
-        parts = ("frozen", "states", "gathered", "activations", "recompute")
-        listed = ", ".join(f"{name} {getattr(self, name) / 2**30:.2f}" for name in parts)
-        return f"{self.total / 2**30:.2f} GiB ({listed})"
 
 
 def estimate_memory(
@@ -200,20 +172,12 @@ def estimate_memory(
     """
     sharded = ranks > 1 or compute.precision == "bf16"
     sizes = network_sizes(config, sharded and shape.frames == 1)
-    shards = ranks // compute.replicate
-    width = 2 if compute.precision == "bf16" else 4
-    gradients = 4 * trained_share * sizes.parameters
-    states = (width if lora else 4) * sizes.used + gradients * (3 + ema)  # weights; gradient, two moments, average
-    gathered = 0.0
-    if sharded:
-        reshard = compute.reshard_after_forward and (shards > 1 or (lora and width == 2))  # as parallelize() does
-        gathered = width * (2 * sizes.largest_unit if reshard else sizes.used)
-        gathered += 4 * sizes.largest_unit * trained_share + (gradients if compute.defer_reduce else 0)
+    states, gathered = weight_memory(sizes, compute, ranks, trained_share=trained_share, ema=ema, lora=lora)
     counted = _activations(config, shape, compute, lora)
     return MemoryEstimate(
         frozen=frozen,
-        states=int(states / shards),
-        gathered=int(gathered),
+        states=states,
+        gathered=gathered,
         activations=counted.kept,
         recompute=counted.largest_recompute,
     )

@@ -6,7 +6,6 @@ import base64
 import io
 import itertools
 from collections.abc import Iterator
-from dataclasses import replace
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
@@ -16,22 +15,17 @@ import numpy as np
 import torch
 from PIL import Image
 
-from model.conditioning.latents import decode_video
-from model.conditioning.text import context_length_of, split_prompt
 from model.data.dataset import ClipDataset
 from model.data.decode import open_picture, whole_frame
-from model.data.sample import TrainingSample
+from model.data.sample import TrainingSample, signed
 from model.data.shards import MEDIA, member_of
 from model.network._device import default_device
-from model.tasks.video_model import VideoModel
-from model.training.checkpoints.starting_point import starting_point
+from model.training.family import Family, starting_point
 from model.training.reports.metrics import with_progress
-from model.training.reports.validation import psnr
 from model.training.run import checked_data
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError
-from model.training.stage_data.samples import motion_map
-from model.training.step.encode import Encoder, signed
+from model.training.validation import psnr
 
 _LOSSLESS_UP_TO_PX = 256 * 256  # larger frames are JPEGs, or a page would have hundreds of megabytes
 _SOURCE_SIDE_PX = 240
@@ -43,7 +37,7 @@ def preview(config: TrainConfig, output: Path, *, samples: int) -> Path:
     Raises:
         ConfigError, DataError: as `validate`.
     """
-    previous: VideoModel | None = None
+    previous: Family | None = None
     stages = []
     for stage in config.stages:
         try:
@@ -51,49 +45,42 @@ def preview(config: TrainConfig, output: Path, *, samples: int) -> Path:
         except ValueError as error:
             raise ConfigError(f"stage {stage.name}: {error}") from error
         data = checked_data(config, stage, model)
-        model.description = replace(model.description, motion=motion_map(data, model.description.motion))
+        model.adapt_to(data)
         compute = config.compute
-        encoder = Encoder(
-            model, stage, data.streams, default_device(), chunk=compute.encode_chunk, precision=compute.frozen_precision
-        )
+        encoder = model.encoder(stage, data.streams, default_device(), compute)
         places = list(itertools.islice(itertools.product(range(stage.steps), range(stage.global_batch)), samples))
-        shown = (_shown(data.dataset, where, encoder, compute.encode_chunk) for where in places)
+        shown = (_shown(data.dataset, where, model, encoder, compute.encode_chunk) for where in places)
         cards = list(with_progress(shown, len(places), f"samples of {stage.name}"))
         stages.append({"stage": stage, "notes": [data.summary, data.advice, *data.warnings], "samples": cards})
         if stage.lora is None:
             previous = model
-    page = jinja2.Template((files("model") / "training/reports/preview.html.j2").read_text(), autoescape=True)
+    page = jinja2.Template((files("model") / "training/tools/preview.html.j2").read_text(), autoescape=True)
     output.parent.mkdir(parents=True, exist_ok=True)
     output.write_text(page.render(stages=stages), encoding="utf-8")
     return output
 
 
-def _shown(dataset: ClipDataset, where: tuple[int, int], encoder: Encoder, chunk: int) -> dict[str, Any]:
-    """What the page has of a sample. Of a clip, only `chunk` frames are reconstructed: at full size, each takes a CPU a
-    minute."""
+def _shown(dataset: ClipDataset, where: tuple[int, int], model: Family, encoder: Any, chunk: int) -> dict[str, Any]:
+    """What the page has of a sample."""
     sample = dataset[where]
     frames = sample.frames if sample.frames is not None else sample.ends
     assert frames is not None
-    encoded = encoder.as_latents(replace(sample, frames=frames[:chunk])) if sample.mean is None else sample
-    autoencoder = encoder.model.autoencoder
-    latents = torch.from_numpy(encoded.mean).to(encoder.device) * autoencoder.scaling_factor
-    decoded = decode_video(autoencoder, latents[None], chunk=chunk)[0]
-    compared = len(decoded) if sample.mean is None else 1
-    fps, bucket = encoder.micro_conditions([sample], image=len(frames if sample.mean is None else sample.mean) == 1)
-    return {
+    card = {
         "sample": sample,
-        "caption": split_prompt(sample.caption, context_length_of(encoder.model.text_encoder)),
+        "caption": model.split_caption(sample.caption, model.caption_tokens),
         "step": where[0] + 1,
         "height": frames.shape[1],
         "width": frames.shape[2],
-        "fps": float(fps),
-        "bucket": float(bucket),
+        "conditions": model.conditions(sample, encoder),
         "source": _source(dataset, where, sample),
         "frames": list(_images(frames)),
         "mask": [] if sample.mask is None else list(_images(sample.mask.astype(np.uint8) * 255)),
-        "decoded": list(_images(((decoded + 1) * 127.5).round().byte().permute(0, 2, 3, 1).numpy())),
-        "psnr": psnr(decoded[:compared], signed(torch.from_numpy(frames[:compared]))),
     }
+    if (decoded := model.reconstruct(sample, encoder, chunk)) is not None:
+        compared = len(decoded) if sample.mean is None else 1
+        card["decoded"] = list(_images(((decoded + 1) * 127.5).round().byte().permute(0, 2, 3, 1).numpy()))
+        card["psnr"] = psnr(decoded[:compared], signed(torch.from_numpy(frames[:compared])))
+    return card
 
 
 def _source(dataset: ClipDataset, where: tuple[int, int], sample: TrainingSample) -> str | None:

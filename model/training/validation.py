@@ -22,41 +22,37 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
+from curation.moved import former
 from curation.runs.files import SAMPLES
 from model.data._splits import held_out_folders
 from model.data.dataset import ClipDataset, Source
-from model.data.sample import TrainingSample
+from model.data.sample import TrainingSample, signed
 from model.data.selection import Selection, select
 from model.data.shards import DataError
 from model.data.table import SampleTable
-from model.tasks.image_to_video import ImageToVideo
-from model.tasks.interpolation import Interpolation
-from model.tasks.orbit import Orbit
-from model.tasks.sampling import SamplingError, SamplingOptions, explain_out_of_memory, sample_latents
-from model.tasks.text_to_video import TextToVideo, conditioning_side
-from model.tasks.video_model import VideoModel
+from model.errors import SamplingError
 from model.training._output import log_folder
 from model.training.output_lock import check_current
 from model.training.reports.held_out import source_of
 from model.training.run_file.config import DataConfig, StageConfig, data_of
 from model.training.stage import StageTrainer
 from model.training.stage_data.samples import StageData, wanted_of
-from model.training.step.encode import signed
-from model.training.step.parallelize import evaluating
+from model.training.step.sharding import evaluating
 from model.video_io import VideoFileError, write_video
 
+__getattr__ = former(__name__, "model.families.svd.sampling")
 log = logging.getLogger("clipmill.train")
 
 
-def validation_clips(data: DataConfig, stage: StageConfig, trained: Selection) -> Selection:
+def validation_clips(data: DataConfig, stage: StageConfig, trained: Selection, *, motion: bool = True) -> Selection:
     """The clips that can be sampled: their own shards, else the validation split of the export, else those that are
-    trained on.
+    trained on. `motion`: as for `wanted_of`.
 
     Raises:
         DataError: a shard cannot be used, or no clip suits the stage.
     """
     data = data_of(data, stage)
-    choose = partial(select, wanted=wanted_of(stage), sizes=trained.sizes)
+    choose = partial(select, wanted=wanted_of(stage, motion=motion), sizes=trained.sizes)
     if data.validation:
         return choose(SampleTable.open(data.validation))
     if held_out := held_out_folders(pattern for each in data.sets for pattern in each.shards):
@@ -70,7 +66,7 @@ def clips_to_sample(data: DataConfig, stage: StageConfig, of_stage: StageData) -
     """Those of the held-out loss, else `validation_clips`."""
     if of_stage.config is not None:
         data, stage = of_stage.config, replace(stage, data=None)
-    return of_stage.held_out or validation_clips(data, stage, of_stage.selection)
+    return of_stage.held_out or validation_clips(data, stage, of_stage.selection, motion=of_stage.needs_motion)
 
 
 def read_to_sample(reader: ClipDataset, clips: Selection, count: int, rank: int, world: int) -> list[TrainingSample]:
@@ -107,15 +103,17 @@ class Validation:
         trainer = self.trainer
         averaged = trainer.ema.swapped_in() if trainer.ema is not None else nullcontext()
         scores = []
-        with log_folder(trainer.folder / SAMPLES) as folder, averaged, evaluating(trainer.model.unet):
+        with log_folder(trainer.folder / SAMPLES) as folder, averaged, evaluating(trainer.family.network):
             for sample in self.samples:
                 try:
-                    made = self._sample(sample)
+                    made = trainer.family.sample(trainer.stage, sample, trainer.config, trainer.ranks.device)
                 except SamplingError as error:  # its advice is for sampling alone
                     raise SamplingError(
                         f"step {step} of {trainer.stage.name} cannot be sampled for validation: {error}. "
                         "`saving: {validate_every: 0}` trains without"
                     ) from error
+                if made is None:
+                    continue
                 truth = self._truth(sample)
                 if truth is not None and trainer.stage.task != "text_to_video":
                     scores.append([psnr(made, truth), psnr(truth[:1].expand_as(truth), truth)])
@@ -140,56 +138,8 @@ class Validation:
             "validation/psnr_of_first_frame": float(table[:, 1].mean()),
         }
 
-    def _sample(self, sample: TrainingSample) -> Tensor:
-        """Frames (T, 3, H, W) on [-1, 1]."""
-        model, config = self.trainer.model, self.trainer.config
-        model.device = self.trainer.ranks.device
-        options = model.options(steps=config.saving.validation_steps, seed=7, decode_chunk=config.compute.encode_chunk)
-        return sample_like(model, self.trainer.stage, sample, options)
-
     def _truth(self, sample: TrainingSample) -> Tensor | None:
         return None if sample.frames is None else signed(torch.from_numpy(sample.frames))
-
-
-def sample_like(model: VideoModel, stage: StageConfig, sample: TrainingSample, options: SamplingOptions) -> Tensor:
-    """A video (T, 3, H, W) on [-1, 1] from what a stage's task is given of a clip: its first frame, its caption, ...
-
-    A stage of single images gets one image, twice, as a video file needs two frames.
-    """
-    motion = model.description.motion
-    bucket = motion.bucket(sample.motion) if motion is not None and np.isfinite(sample.motion) else 127
-    common: dict[str, Any] = {"fps": sample.fps, "motion_bucket": bucket, "options": options}
-    first, last = _ends(sample)
-    if stage.task == "text_to_video":
-        height, width = first.shape[-2:]
-        if stage.frames == 1:
-            return _image_like(model, sample.caption, (height, width), options).expand(2, -1, -1, -1)
-        return TextToVideo(model)([sample.caption], width=width, height=height, frames=stage.frames, **common)[0]
-    if stage.task == "interpolation":
-        return Interpolation(model)(first, last, frames=stage.frames, **common)[0]
-    if stage.task == "orbit":
-        return Orbit(model)(first, elevation=sample.elevation_deg, frames=stage.frames, options=options)[0]
-    return ImageToVideo(model)(first, frames=stage.frames, **common)[0]
-
-
-def _image_like(model: VideoModel, caption: str, size: tuple[int, int], options: SamplingOptions) -> Tensor:
-    """An image (1, 3, H, W) as a stage of single images trains it: without the temporal layers, and without motion."""
-    denoiser: Any = partial(model.denoiser.forward, image_only=True)
-    shape = (1, 1, model.autoencoder.channels, *(side // model.autoencoder.factor for side in size))
-    with explain_out_of_memory(options, dtype=model.dtype), torch.no_grad():
-        conditioning = conditioning_side(model, [caption], None, 1.0, 0.0, options)
-        latents = sample_latents(denoiser, conditioning, shape, options, device=model.device)
-    return model.decode(latents, options)[0]
-
-
-def _ends(sample: TrainingSample) -> tuple[Tensor, Tensor]:
-    if sample.frames is not None:
-        pair = sample.frames[[0, -1]]
-    else:
-        assert sample.ends is not None
-        pair = sample.ends
-    both = signed(torch.from_numpy(pair))
-    return both[:1], both[1:]
 
 
 def psnr(made: Tensor, truth: Tensor) -> float:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
 import torch
@@ -12,10 +13,7 @@ from torch import Tensor
 
 from model.data.buckets import Bucket
 from model.data.sample import TrainingSample
-from model.diffusion.loss import DiffusionLoss
-from model.diffusion.preconditioning import Denoiser
-from model.training.step.cost import Shape, shape_of
-from model.training.step.encode import Encoder
+from model.training.step.encoding import BatchEncoder
 from model.training.step.gradients import Gradients
 
 
@@ -34,15 +32,15 @@ class RankResult:
 class Passes:
     """The passes of one rank. All ranks run as many, with micro-batches of one size."""
 
-    encoder: Encoder
-    denoiser: Denoiser
-    loss: DiffusionLoss
+    encoder: BatchEncoder
+    losses_of: Callable[[Any], Tensor]
+    """Returns the loss of each sample of an encoded batch."""
     gradients: Gradients
     global_batch: int
     places: Sequence[np.ndarray]
     """Of each micro-batch, from `micro_batches`. A place beyond the global batch is padding, and has no weight."""
-    flops_of: Callable[[Shape], float] | None
-    """None where the device's peak is not known: counting takes seconds at the first step, and is for nothing else."""
+    flops_of: Callable[[Any], float] | None
+    """Of an encoded batch. None where the device's peak is not known: counting takes seconds, and serves only MFU."""
 
     def run(self, batches: Iterator[list[TrainingSample]]) -> RankResult:
         """Leave the gradient of the global batch's mean loss in `gradients`. Takes one of `batches` for each pass."""
@@ -54,10 +52,7 @@ class Passes:
             waited_s += time.perf_counter() - asked
             batch = self.encoder(loaded)
             self.gradients.begin_micro_step(is_last=number == len(self.places))
-            each = self.loss(
-                self.denoiser, batch.x0, batch.noise, batch.sigma, batch.conditioning,
-                image_only=batch.image_only, mask=batch.mask,
-            )  # fmt: skip
+            each = self.losses_of(batch)
             counted = int((places < self.global_batch).sum())  # padding comes last
             (each[:counted].sum() / self.global_batch).backward()
             self.gradients.end_micro_step()
@@ -65,7 +60,7 @@ class Passes:
             sigmas.append(batch.sigma)
             samples += [replace(sample, tensors=None) for sample in loaded]
             if self.flops_of is not None:
-                flops += self.flops_of(shape_of(batch.x0, batch.conditioning.context)) * counted / len(places)
+                flops += self.flops_of(batch) * counted / len(places)
         all_losses = torch.cat(losses).cpu()  # waits for the GPU
         return RankResult(all_losses, torch.cat(sigmas).cpu(), samples, waited_s, flops)
 

@@ -21,6 +21,7 @@ from model.conditioning.latents import Autoencoder
 from model.conditioning.motion import MotionBuckets
 from model.conditioning.text import TextEncoder, WordsTextEncoder
 from model.diffusion.preconditioning import Kind, LearnedInputScale
+from model.families.svd.cost import network_sizes
 from model.network.activation_memory import available_memory
 from model.network.checkpoints import CheckpointError, load_sd21_into, load_unet
 from model.network.unet import UNetConfig, VideoUNet
@@ -33,7 +34,6 @@ from model.tasks.video_model import VideoModel
 from model.training.run_file.config import ModelConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.run_file.untrusted import check_model_files
-from model.training.step.cost import network_sizes
 
 SCALARS = {"orbit": 4}
 HAAR_LEVELS = {"haar": 2, "haar-1": 1, "haar-1x4": 1, "haar-1x4-strong": 1}

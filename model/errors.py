@@ -1,0 +1,13 @@
+"""The errors of models and their files. Their messages are written for users."""
+
+
+class CheckpointError(ValueError):
+    """A checkpoint cannot be read, or does not fit the network; the message names the file and the keys."""
+
+
+class ModelDirectoryError(ValueError):
+    """A model directory is incomplete or contradicts itself; the message names the file."""
+
+
+class SamplingError(RuntimeError):
+    """Sampling failed; the message says what to change."""

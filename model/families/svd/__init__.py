@@ -1,0 +1,1 @@
+"""Stable Video Diffusion: the video UNet, EDM's loss, and the four tasks. Start at family.py."""

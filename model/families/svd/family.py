@@ -1,0 +1,184 @@
+"""SVD as the engine sees it. Each method leads to the file that does the work."""
+
+from __future__ import annotations
+
+import copy
+import json
+import zlib
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from curation.weights.unfilled import Unfilled
+from model.conditioning.latents import decode_video
+from model.conditioning.text import context_length_of, split_prompt
+from model.data.buckets import Bucket
+from model.data.faults import retry
+from model.data.randomness import Streams
+from model.data.sample import TrainingSample
+from model.diffusion.loss import DiffusionLoss
+from model.diffusion.preconditioning import Denoiser
+from model.families.svd.blocks import blocks_of
+from model.families.svd.cost import shape_of, step_flops
+from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder
+from model.families.svd.sampling import sample_like
+from model.families.svd.starting_point import learned_c_in, starting_point, token_width
+from model.families.svd.workload import Workload, is_trained
+from model.network.unet import VideoUNet
+from model.tasks.camera_lora import CONFIG_FILE, add_lora, save_lora
+from model.tasks.description import FILE as DESCRIPTION
+from model.tasks.description import ModelDescription
+from model.tasks.model_directory import write_files
+from model.tasks.video_model import VideoModel
+from model.training.family import Family
+from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
+from model.training.run_file.config_file import ConfigError
+from model.training.stage_data.samples import StageData, motion_map
+from model.training.step.sharding import Blocks
+
+LOADED_FIRST = {"model": "unet/config.json", "lora": CONFIG_FILE}
+"""For each kind of result, a file without which it cannot be loaded."""
+
+
+class Svd(Family):
+    """The video UNet with its frozen networks."""
+
+    needs_motion = True
+
+    def __init__(self, model: VideoModel) -> None:
+        super().__init__(model.unet)
+        self._model, self.autoencoder, self.size_multiple = model, model.autoencoder, model.size_multiple
+
+    @classmethod
+    def start(cls, config: TrainConfig, stage: StageConfig, previous: Svd | VideoModel | None) -> Svd:
+        return cls(starting_point(config, stage, previous.model if isinstance(previous, Svd) else previous))
+
+    @classmethod
+    def load(cls, folder: Path) -> VideoModel:
+        return VideoModel.load(folder)
+
+    @classmethod
+    def start_checksum(cls, start: Path) -> int:
+        """A stage takes the meaning of its motion buckets from the starting model, each time that it resumes."""
+        if not (start / DESCRIPTION).is_file():
+            return 0
+        description = retry(partial(ModelDescription.load, start), f"reading {start}")
+        return zlib.crc32(json.dumps(description.to_json()["motion"]).encode())
+
+    @property
+    def model(self) -> VideoModel:
+        return self._model
+
+    @property
+    def extras(self) -> list[nn.Module]:
+        return [m for m in (self.model.input_scale, self.model.mask_embedding) if m is not None]
+
+    def blocks(self, stage: StageConfig) -> Blocks:
+        return blocks_of(self.model.unet, images_only=stage.frames == 1)
+
+    def is_trained(self, stage: StageConfig, name: str) -> bool:
+        return is_trained(stage, name)
+
+    def add_lora(self, lora: LoraConfig) -> None:
+        add_lora(self.network, name="camera", rank=lora.rank, alpha=lora.alpha)
+
+    def check(self, stages: Sequence[StageConfig]) -> None:
+        model = self.model
+        kind = model.input_scale.kind if model.input_scale else None
+        for stage in stages:
+            token_width(stage, model.text_encoder, model.image_encoder, model.unet.config)
+            kind = learned_c_in(stage, kind)
+            names = (name for name, _ in model.unet.named_parameters())
+            if stage.lora is None and not any(is_trained(stage, name) for name in names):
+                where = " outside of the temporal layers, which single images do not train" if stage.frames == 1 else ""
+                raise ConfigError(f"stage {stage.name}: no parameter{where} matches trainable {stage.trainable!r}")
+
+    def costs(self, stage: StageConfig, buckets: Sequence[Bucket] = ()) -> Workload:
+        return Workload.of(stage, self.model, buckets)
+
+    def batch_flops(self, batch: EncodedBatch, trained_share: float) -> float:
+        return step_flops(self.model.unet.config, shape_of(batch.x0, batch.conditioning.context), trained_share)
+
+    def settings(self) -> dict[str, Any]:
+        return {"network": self.model.unet.config.stored_fields()}
+
+    def adapt_to(self, data: StageData) -> None:
+        description = self.model.description
+        self.model.description = replace(description, motion=motion_map(data, description.motion))
+
+    def compile_encoders(self, *, is_wanted: bool) -> None:
+        compile_autoencoder(self.model, is_wanted=is_wanted)
+
+    def encoder(self, stage: StageConfig, streams: Streams, device: torch.device, compute: ComputeConfig) -> Encoder:
+        chunk, precision = compute.encode_chunk, compute.frozen_precision
+        return Encoder(self.model, stage, streams, device, chunk=chunk, precision=precision)
+
+    def losses(self, batch: EncodedBatch) -> Tensor:
+        return batch_losses(DiffusionLoss(), self.model.denoiser, batch)
+
+    def sample(self, stage: StageConfig, sample: TrainingSample, config: TrainConfig, device: torch.device) -> Tensor:
+        model = self.model
+        model.device = device
+        options = model.options(steps=config.saving.validation_steps, seed=7, decode_chunk=config.compute.encode_chunk)
+        return sample_like(model, stage, sample, options)
+
+    def reconstruct(self, sample: TrainingSample, encoder: Encoder, chunk: int) -> Tensor:
+        """Only `chunk` frames of a clip: at full size, each takes a CPU a minute."""
+        if sample.frames is not None:
+            sample = encoder.as_latents(replace(sample, frames=sample.frames[:chunk]))
+        latents = torch.from_numpy(sample.mean).to(encoder.device) * self.autoencoder.scaling_factor
+        return decode_video(self.autoencoder, latents[None], chunk=chunk)[0]
+
+    def conditions(self, sample: TrainingSample, encoder: Encoder) -> str:
+        frames = sample.frames if sample.mean is None else sample.mean
+        assert frames is not None
+        fps, bucket = encoder.micro_conditions([sample], image=len(frames) == 1)
+        return f"{float(fps):.3g} fps, motion bucket {float(bucket):.0f}"
+
+    @property
+    def caption_tokens(self) -> int:
+        return context_length_of(self.model.text_encoder)
+
+    @staticmethod
+    def split_caption(caption: str, tokens: int) -> tuple[str, str]:
+        return split_prompt(caption, tokens)
+
+    def export(self, stage: StageConfig, weights: dict[str, Tensor], folder: Path) -> None:
+        """A model directory in diffusers' layout, or a LoRA in peft's."""
+        with torch.device("meta"), Unfilled():
+            network = VideoUNet(self.model.unet.config)
+        if stage.lora is not None:
+            add_lora(network, name="camera", rank=stage.lora.rank, alpha=stage.lora.alpha)
+            network.load_state_dict(weights, strict=False, assign=True)
+            save_lora(network, folder, name="camera")
+        else:
+            network.load_state_dict(weights, assign=True)
+            write_files(self._parts(network), folder)
+
+    @classmethod
+    def loaded_first(cls, stage: StageConfig) -> str:
+        return LOADED_FIRST["model" if stage.lora is None else "lora"]
+
+    def _parts(self, network: VideoUNet) -> VideoModel:
+        model = self.model
+        return VideoModel(
+            description=model.description,
+            unet=network,
+            autoencoder=model.autoencoder,
+            image_encoder=model.image_encoder,
+            text_encoder=model.text_encoder,
+            input_scale=copy.deepcopy(model.input_scale),
+            mask_embedding=copy.deepcopy(model.mask_embedding),
+        )
+
+
+def batch_losses(loss: DiffusionLoss, denoiser: Denoiser, batch: EncodedBatch) -> Tensor:
+    """Return the loss of each sample, (B,)."""
+    return loss(
+        denoiser, batch.x0, batch.noise, batch.sigma, batch.conditioning, image_only=batch.image_only, mask=batch.mask
+    )

@@ -1,0 +1,1 @@
+"""A run on a Ray cluster: its driver, and the ranks that it starts and restarts."""
