@@ -31,7 +31,10 @@ FOLDERS = {
     "workers": "garbage threads cpu_clock watchdog wire _blocks child node_check ledger tasks rendering _isolated "
     "_source_files scoring source writer process preload preload_text",
     "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS} {COMPATIBILITY}",
-    "model": "errors network conditioning diffusion data video_io tasks training families evaluation world commands",
+    "model": (
+        "errors permissions network conditioning diffusion data video_io tasks training families evaluation world "
+        "commands"
+    ),
     "clipmill": "",
 }
 """Each may import those before it, and none after it."""
@@ -42,7 +45,14 @@ TRAINING = (
     "validation run tools ray_launch"
 )
 """The same inside `model.training`."""
-OF_NO_MODEL = ("model.training", "model.data", "model.errors", "model.video_io", "model.network._device")
+OF_NO_MODEL = (
+    "model.training",
+    "model.data",
+    "model.errors",
+    "model.permissions",
+    "model.video_io",
+    "model.network._device",
+)
 OF_NO_MODEL += ("model.conditioning.motion",)  # turns a dataset's scores into whole numbers
 """All of `model` that the trainer's engine may import."""
 KNOWS = {

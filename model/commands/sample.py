@@ -18,7 +18,9 @@ from model.commands import sample_options as option
 from model.commands.sample_list import read_list
 from model.commands.sample_options import DTYPES, SharedOptions, TaskCommand, shared, task_option
 from model.commands.sample_run import RANDOM_WARNING, Run, clear_errors
+from model.commands.sample_wan import WanRun
 from model.commands.work_share import work_share
+from model.families.wan.directory import is_wan
 from model.tasks.description import FILE, TASKS, ModelDescription
 from model.tasks.lora_files import write_for_comfyui
 from model.tasks.video_model import VideoModel
@@ -69,6 +71,9 @@ def text_to_video(
     """
     from model.tasks.text_to_video import TextToVideo
 
+    if is_wan(shared.model):
+        WanRun(shared, frames).write_prompt(prompt, shared.seed, negative_prompt)
+        return
     run = Run(shared, "text_to_video", frames)
     task = TextToVideo(run.model)
     run.write(
@@ -196,6 +201,8 @@ def many(shared: SharedOptions, listed: Path, augmentation: float | None, frames
 
     described = (shared.model / FILE).exists()  # else VideoModel takes it for a published one
     kind = ModelDescription.load(shared.model).task if described else "image_to_video"
+    if is_wan(shared.model):
+        kind = "text_to_video"
     if kind not in ("text_to_video", "image_to_video"):
         raise click.UsageError(f"{shared.model}: {kind.replace('_', '-')} models are not sampled from a list")
     column = "prompt" if kind == "text_to_video" else "image"
@@ -206,7 +213,12 @@ def many(shared: SharedOptions, listed: Path, augmentation: float | None, frames
     rank, world_size = work_share()
     mine = rows[rank::world_size]
     left, failed = [row for row in mine if not (folder / f"{row.name}.mp4").exists()], 0
-    if left:
+    if left and is_wan(shared.model):
+        of_wan = WanRun(replace(shared, output=folder / f"{left[0].name}.mp4"), frames)
+        for row in left:
+            of_wan.output = folder / f"{row.name}.mp4"
+            of_wan.write_prompt(str(row.prompt), row.seed)
+    elif left:
         run = Run(replace(shared, output=folder / f"{left[0].name}.mp4"), kind, frames)
         given = {"frames": frames, "fps": run.fps}
         for row in left:
@@ -268,6 +280,8 @@ def convert(source: Path, target: Path, dtype: str, allow_pickle: bool, lora: bo
       clipmill sample convert svd-xt svd_xt.safetensors
       clipmill sample convert --lora run/03-camera-horizontal/lora horizontal.safetensors
     """
+    if is_wan(source):
+        raise click.UsageError(f"{source} is a Wan model, and only SVD's are converted")
     if lora:
         if target.suffix != ".safetensors":
             raise click.BadParameter(f"{target}: ComfyUI looks for files that end in .safetensors", param_hint="TARGET")

@@ -258,7 +258,7 @@ _SHARED = [
         type=Lora(),
         multiple=True,
         metavar="DIR[:SCALE]",
-        help="Camera LoRA, at this scale [1]; give several and they add up. Negative scales reverse.",
+        help="A LoRA, at this scale [1]; give several and they add up. Negative scales reverse.",
     ),
     _option(
         "Device and memory",

@@ -14,6 +14,7 @@ from torch import Tensor
 
 from model.commands.sample_options import DTYPES, SharedOptions
 from model.data.selection import MOSTLY_KEPT
+from model.families.wan.directory import is_wan
 from model.network._device import default_device
 from model.network.activation_memory import available_memory, sampling_at_least
 from model.tasks.camera_lora import LoraAdapters
@@ -27,7 +28,65 @@ RANDOM_WARNING = (
 )
 
 
-class Run:
+class Writer:
+    """The part of a run that is the same for every model.
+
+    Attributes:
+        size: (width, height) in pixels.
+    """
+
+    shared: SharedOptions
+    output: Path
+    size: tuple[int, int]
+    fps: float
+    steps: int
+
+    def write(self, sample_frames: Callable[[Progress], Iterable[Tensor]], *, videos: int = 1) -> None:
+        """Sample with a progress bar (and a preview), and write the video.
+
+        Args:
+            sample_frames: given a progress callback, the frames (3, H, W): all, or one by one as they are sampled.
+            videos: how many it samples one after the other.
+        """
+        if format_of(self.output) == "gif" and self.fps > GIF_FPS:
+            click.secho(
+                f"warning: a gif shows at most {GIF_FPS} frames a second: it plays slower", fg="yellow", err=True
+            )
+        shared = self.shared
+        sheet = self._step_sheet()
+        written = 0
+        shown: list[Tensor] = []  # a contact sheet needs all frames at once
+
+        def pass_on(frames: Iterable[Tensor]) -> Iterator[Tensor]:
+            nonlocal written
+            for frame in frames:
+                written += 1
+                if shared.contact_sheet:
+                    shown.append(frame)
+                yield frame
+
+        with _progress(videos * self.steps) as advance:
+
+            def progress(step: int, steps: int, denoised: Tensor) -> None:
+                advance()
+                if sheet is not None:
+                    sheet.add(step, steps, denoised)
+
+            path = write_video(pass_on(sample_frames(progress)), self.output, fps=self.fps)
+        click.echo(f"{path}: {written} frames of {self.size[0]} x {self.size[1]} at {self.fps:g} fps")
+        if sheet is not None:
+            click.echo(f"{sheet.path}: the video after {', '.join(map(str, sheet.steps))} steps")
+        if shared.contact_sheet:
+            click.echo(f"{write_image(contact_sheet(torch.stack(shown)), self._beside('sheet.png'))}: all frames")
+
+    def _beside(self, suffix: str) -> Path:
+        return self.output.with_name(f"{self.output.stem}.{suffix}")
+
+    def _step_sheet(self) -> StepSheet | None:
+        return None
+
+
+class Run(Writer):
     """What the commands share. Whatever can be refused without the model is refused before it is loaded.
 
     Args:
@@ -47,6 +106,10 @@ class Run:
         format_of(self.output)
         if self.output.exists() and any(self.output.samefile(path) for path in inputs):
             raise click.UsageError(f"{self.output} is read: it would be replaced by the result; give another --output")
+        if is_wan(shared.model):
+            raise click.UsageError(
+                f"{shared.model} is a Wan model, which is sampled by `clipmill sample text-to-video`"
+            )
         device = shared.device or default_device()
         self.model = VideoModel.load(
             shared.model,
@@ -65,6 +128,7 @@ class Run:
         check_writable(self.output, self.frames, self.size)
         self._check_memory()
         self.options = self._options()
+        self.steps = self.options.steps
         self.arguments: dict[str, Any] = {"motion_bucket": self._motion_bucket(), "options": self.options}
         self._merge_loras()
         self.model.unet.prepare_for_sampling()
@@ -86,6 +150,9 @@ class Run:
                 f"--size {fitting}, which the model may not be trained for",
                 stacklevel=2,
             )
+
+    def _step_sheet(self) -> StepSheet | None:
+        return StepSheet(self.model, self._beside("preview.png"), self.options) if self.shared.preview else None
 
     def _check_memory(self) -> None:
         """Refuse a size that cannot fit whatever the options: the frames in memory, the network where it runs."""
@@ -140,47 +207,6 @@ class Run:
         if shared.steps:
             changes["steps"] = shared.steps
         return self.model.options(**changes)
-
-    def write(self, sample_frames: Callable[[Progress], Iterable[Tensor]], *, videos: int = 1) -> None:
-        """Sample with a progress bar (and a preview), and write the video.
-
-        Args:
-            sample_frames: given a progress callback, the frames (3, H, W): all, or one by one as they are sampled.
-            videos: how many it samples one after the other.
-        """
-        if format_of(self.output) == "gif" and self.fps > GIF_FPS:
-            click.secho(
-                f"warning: a gif shows at most {GIF_FPS} frames a second: it plays slower", fg="yellow", err=True
-            )
-        shared = self.shared
-        sheet = StepSheet(self.model, self._beside("preview.png"), self.options) if shared.preview else None
-        written = 0
-        shown: list[Tensor] = []  # a contact sheet needs all frames at once
-
-        def pass_on(frames: Iterable[Tensor]) -> Iterator[Tensor]:
-            nonlocal written
-            for frame in frames:
-                written += 1
-                if shared.contact_sheet:
-                    shown.append(frame)
-                yield frame
-
-        with _progress(videos * self.options.steps) as advance:
-
-            def progress(step: int, steps: int, denoised: Tensor) -> None:
-                advance()
-                if sheet is not None:
-                    sheet.add(step, steps, denoised)
-
-            path = write_video(pass_on(sample_frames(progress)), self.output, fps=self.fps)
-        click.echo(f"{path}: {written} frames of {self.size[0]} x {self.size[1]} at {self.fps:g} fps")
-        if sheet is not None:
-            click.echo(f"{sheet.path}: the video after {', '.join(map(str, sheet.steps))} steps")
-        if shared.contact_sheet:
-            click.echo(f"{write_image(contact_sheet(torch.stack(shown)), self._beside('sheet.png'))}: all frames")
-
-    def _beside(self, suffix: str) -> Path:
-        return self.output.with_name(f"{self.output.stem}.{suffix}")
 
 
 @contextmanager

@@ -4,6 +4,7 @@ Encoding 14 x 576 x 1024 costs a quarter of a training step, and gives the same 
 member is a safetensors file: `mean` and `logvar` (T, C, h, w) in bfloat16, `ends` (2, H, W, 3) uint8, the first and
 last frame (noise is added to them in every epoch anew, so they are kept as pixels), and `fps`, a float32 scalar. A
 sample is drawn from the posterior again in every epoch. Crop and frames are fixed when the latents are made.
+An autoencoder that also compresses time makes fewer latents than frames; the scalar `frames` then counts the frames.
 A clip with a mask also has `mask` (T, h, w) bool, true for the latents that the loss leaves out.
 """
 
@@ -28,6 +29,8 @@ NO_VARIANCE = -30.0  # logvar of an autoencoder without posterior: a standard de
 @torch.no_grad()
 def posterior(autoencoder: Autoencoder, frames: Tensor, *, chunk: int = 16) -> tuple[Tensor, Tensor]:
     """Mean and log-variance of the latents of frames (N, 3, H, W) on [-1, 1]: twice (N, C, h, w), unscaled, float32."""
+    if hasattr(autoencoder, "posterior"):  # it encodes the frames as one video, into fewer latents
+        return autoencoder.posterior(frames)  # type: ignore[no-any-return]
     means, logvars = [], []
     for part in frames.split(chunk):
         model = getattr(autoencoder, "model", None)
@@ -59,12 +62,24 @@ def latent_mask(sample: TrainingSample, latents: Tensor) -> Tensor:
     frames, _, height, width = latents.shape
     if sample.mask is None:
         return torch.zeros((frames, height, width), dtype=torch.bool)
-    return F.adaptive_max_pool2d(torch.from_numpy(sample.mask).float(), (height, width)) > 0
+    masked = F.adaptive_max_pool2d(torch.from_numpy(sample.mask).float(), (height, width)) > 0
+    if len(masked) == frames:
+        return masked
+    later = masked[1:].unflatten(0, (frames - 1, -1)).any(dim=1)  # the first frame has a latent of its own
+    return torch.cat([masked[:1], later])
 
 
-def pack_latents(mean: Tensor, logvar: Tensor, ends: Tensor, fps: float, mask: Tensor | None = None) -> bytes:
-    """The bytes of a `.latents` member. mean, logvar (T, C, h, w); ends (2, H, W, 3) uint8; mask (T, h, w) bool."""
+def pack_latents(
+    mean: Tensor, logvar: Tensor, ends: Tensor, fps: float, mask: Tensor | None = None, frames: int | None = None
+) -> bytes:
+    """The bytes of a `.latents` member. mean, logvar (T, C, h, w); ends (2, H, W, 3) uint8; mask (T, h, w) bool.
+
+    Args:
+        frames: how many were encoded; by default T.
+    """
     tensors = {"mean": mean.bfloat16(), "logvar": logvar.bfloat16(), "ends": ends, "fps": torch.tensor(float(fps))}
+    if frames not in (None, len(mean)):
+        tensors["frames"] = torch.tensor(frames)
     if mask is not None and mask.any():
         tensors["mask"] = mask
     return bytes(save({k: v.contiguous().cpu() for k, v in tensors.items()}))
@@ -81,12 +96,13 @@ def read_latents(data: bytes, sample: TrainingSample, bucket: Bucket) -> Trainin
         mean, logvar, ends = tensors["mean"], tensors["logvar"], tensors["ends"]
     except (SafetensorError, KeyError) as error:
         raise CannotRead(f"is not a latents file ({error})") from error
-    if len(mean) < bucket.frames or tuple(ends.shape[1:3]) != (bucket.height, bucket.width):
+    frames = int(tensors.get("frames", len(mean)))
+    if frames < bucket.frames or tuple(ends.shape[1:3]) != (bucket.height, bucket.width):
         raise CannotRead(
-            f"holds latents of {len(mean)}x{ends.shape[1]}x{ends.shape[2]}; {bucket} is asked: precompute them for it"
+            f"holds latents of {frames}x{ends.shape[1]}x{ends.shape[2]}; {bucket} is asked: precompute them for it"
         )
-    if len(mean) > bucket.frames and bucket.frames > 1:
-        raise CannotRead(f"holds {len(mean)} frames, {bucket.frames} are asked: precompute latents for this stage")
+    if frames > bucket.frames and bucket.frames > 1:
+        raise CannotRead(f"holds {frames} frames, {bucket.frames} are asked: precompute latents for this stage")
     if not (mean.isfinite().all() and logvar.isfinite().all()):
         raise CannotRead("holds latents that are not finite")
     sample.mean = mean[: bucket.frames].float().numpy()

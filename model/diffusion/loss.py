@@ -63,12 +63,12 @@ class DiffusionLoss:
         x = add_noise(x0, noise, sigma)
         if self.weighted:
             error = (denoiser(x, sigma, conditioning, image_only=image_only) - x0) ** 2
-            return weighting(sigma.to(x0)) * _mean_outside(mask, error)
+            return weighting(sigma.to(x0)) * mean_outside(mask, error)
         output = denoiser.network_output(x, sigma, conditioning, image_only=image_only)
-        return _mean_outside(mask, (output - v_target(x0, noise, sigma)) ** 2)
+        return mean_outside(mask, (output - v_target(x0, noise, sigma)) ** 2)
 
 
-def _mean_outside(mask: Tensor | None, error: Tensor) -> Tensor:
+def mean_outside(mask: Tensor | None, error: Tensor) -> Tensor:
     """The mean error of each video outside its mask, or 0 if nothing is outside.
 
     A video with an empty mask has weights of exactly 1, so its loss does not depend on the others in its batch.

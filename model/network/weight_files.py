@@ -9,9 +9,7 @@ from __future__ import annotations
 import json
 import os
 import pickle
-import shutil
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +20,7 @@ from torch import Tensor, nn
 
 from curation.version import __version__
 from model.errors import CheckpointError
+from model.permissions import follow_umask
 
 _PICKLES = {".ckpt", ".bin", ".pt", ".pth"}
 _LISTED = 10
@@ -113,17 +112,6 @@ def write_weights(
         raise CheckpointError(
             f"{path}: cannot write {size / 2**20:.0f} MiB ({error}); free space or choose another place"
         ) from error
-
-
-def follow_umask(path: Path) -> None:
-    """Give a file the permissions that a new one gets in its folder. safetensors lets only the owner read its files."""
-    probe = path.with_name(f".{path.name}.mode")  # the umask cannot be read without changing it for all threads
-    with suppress(OSError):  # some mounts have no permissions
-        probe.touch()
-        try:
-            shutil.copymode(probe, path)
-        finally:
-            probe.unlink()
 
 
 def _order_metadata(path: Path) -> None:

@@ -14,6 +14,7 @@ from torch import nn
 
 from model.data.faults import is_passing
 from model.errors import CheckpointError
+from model.permissions import follow_umask
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder
 from model.training.checkpoints.manifest import CheckpointProblem, Manifest, PassingCheckpointProblem, parse_manifest
@@ -75,6 +76,8 @@ def _manifest_of(trainer: StageTrainer) -> Manifest:
 
 def _save(trainer: StageTrainer, weights: dict[str, torch.Tensor], folder: Path) -> None:
     trainer.family.export(trainer.stage, weights, folder)
+    for path in folder.rglob("*.safetensors"):
+        follow_umask(path)
     if versions := trainer.versions.get(VERSIONS):
         record = {"versions": versions}
         if earlier := trainer.versions.get(EARLIER_VERSIONS):

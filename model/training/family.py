@@ -31,7 +31,7 @@ from model.training.step.costs import StageCosts, WeightCosts, sizes_of
 from model.training.step.encoding import BatchEncoder, PixelEncoder
 from model.training.step.sharding import Blocks
 
-_BUILT_IN = {"svd": "model.families.svd.family:Svd"}
+_BUILT_IN = {"svd": "model.families.svd.family:Svd", "wan": "model.families.wan.family:Wan"}
 _WEIGHTS = "model.safetensors"
 
 

@@ -29,6 +29,7 @@ from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder
 from model.families.svd.sampling import sample_like
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
 from model.families.svd.workload import Workload, is_trained
+from model.families.wan.directory import is_wan
 from model.network.unet import VideoUNet
 from model.tasks.camera_lora import CONFIG_FILE, add_lora, save_lora
 from model.tasks.description import FILE as DESCRIPTION
@@ -56,6 +57,8 @@ class Svd(Family):
 
     @classmethod
     def start(cls, config: TrainConfig, stage: StageConfig, previous: Svd | VideoModel | None) -> Svd:
+        if previous is None and is_wan(Path(config.model.start)):
+            raise ConfigError(f"model.start: {config.model.start} is a Wan model; add `family: wan` beside this key")
         return cls(starting_point(config, stage, previous.model if isinstance(previous, Svd) else previous))
 
     @classmethod

@@ -16,7 +16,7 @@ STRICT = ConfigDict(extra="forbid", use_attribute_docstrings=True)
 
 Task = Literal["text_to_video", "image_to_video", "interpolation", "orbit"]
 
-FAMILIES = ("svd",)
+FAMILIES = ("svd", "wan")
 """The model families that come with Clipmill."""
 
 AUTO = {
@@ -222,7 +222,7 @@ class ModelConfig:
     image_encoder: str = "from start"
     """`untrained` (a small frozen random network), a directory with `image_encoder/`, or as in `start`."""
     family: str = "svd"
-    """The kind of model: `svd`, or a subclass of `clipmill.Family` as `package.module:Class`."""
+    """The kind of model: `svd`, `wan`, or a subclass of `clipmill.Family` as `package.module:Class`."""
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)

@@ -244,7 +244,7 @@ class _Cache:
             mean, logvar = posterior(self._autoencoder, frames, chunk=self._compute.encode_chunk)
         self.counts["encoded"] += 1
         latents = pack_latents(
-            mean, logvar, torch.from_numpy(sample.frames[[0, -1]]), sample.fps, latent_mask(sample, mean)
+            mean, logvar, torch.from_numpy(sample.frames[[0, -1]]), sample.fps, latent_mask(sample, mean), len(frames)
         )
         return latents, planned.meta | {"rate_fps": sample.fps}
 

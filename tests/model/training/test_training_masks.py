@@ -72,7 +72,7 @@ class Zeros(torch.nn.Linear):
 
 
 @pytest.mark.parametrize("weighted", [False, True])
-def test_the_loss_is_the_mean_outside_the_mask(weighted):
+def test_the_loss_is_themean_outside_the_mask(weighted):
     x0, noise = torch.randn(2, 3, 2, 5, 4, 4, generator=torch.Generator().manual_seed(0))
     mask = torch.zeros(3, 2, 4, 4, dtype=torch.bool)
     mask[1, :, 3:], mask[2] = True, True
