@@ -41,8 +41,8 @@ FOLDERS = {
 CATALOG = "words dataset tables transaction rows decisions queries"
 """The same inside `pipelines.catalog`."""
 TRAINING = (
-    "_first_rank _groups run_file output_lock _output stage_data step family checkpoints launch reports stage export "
-    "validation run tools ray_launch"
+    "_first_rank _groups run_file output_lock _output stage_data step family checkpoints launch reports stage "
+    "model_card export validation run tools ray_launch"
 )
 """The same inside `model.training`."""
 OF_NO_MODEL = (

@@ -4,8 +4,9 @@
 """
 
 import math
-from collections.abc import Callable
-from dataclasses import dataclass, fields
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
@@ -188,7 +189,7 @@ _SHARED = [
         "--model",
         type=_ModelPath(path_type=Path),
         required=True,
-        help="Model directory, or a generative-models file like svd.safetensors.",
+        help="Model directory, a generative-models file like svd.safetensors, or a run, a stage or a checkpoint.",
     ),
     _option(
         "Model and result",
@@ -301,10 +302,29 @@ def shared(function: Callable[..., None]) -> Callable[..., None]:
     names = [field.name for field in fields(SharedOptions)]
 
     def command(**values: Any) -> None:
-        function(SharedOptions(**{name: values.pop(name) for name in names}), **values)
+        with _with_trained_model(SharedOptions(**{name: values.pop(name) for name in names})) as given:
+            function(given, **values)
 
     command.__name__, command.__doc__ = function.__name__, function.__doc__
     command.__click_params__ = getattr(function, "__click_params__", [])  # type: ignore[attr-defined]
     for option in reversed(_SHARED):
         option(command)
     return command
+
+
+@contextmanager
+def _with_trained_model(given: SharedOptions) -> Iterator[SharedOptions]:
+    """Provide the options with a model and its LoRA in place of a run or a checkpoint."""
+    folder = given.model.absolute()
+    if not any((each / "config.yaml").is_file() for each in (folder, *folder.parents[:3])):  # spares the imports
+        yield given
+        return
+    from model.training.launch.failures import OWN_ERRORS
+    from model.training.tools.trained_models import trained_model
+
+    with ExitStack() as stack:
+        try:
+            model, lora = stack.enter_context(trained_model(given.model))
+        except OWN_ERRORS as error:
+            raise click.ClickException(str(error)) from error
+        yield replace(given, model=model, lora=given.lora if lora is None else ((str(lora), 1.0), *given.lora))

@@ -178,21 +178,40 @@ def template_command(presets: tuple[str, ...], tiny: bool) -> None:
 @click.option("--images", metavar="DECISION", help="For stage I; default: the job's own.")
 @click.option("--videos", metavar="DECISION", help="For stage II; default: one with the rules of the preset paper.")
 @click.option("--finetune", metavar="DECISION", help="For stage III; default: one with those of the preset finetune.")
+@click.option("--from", "start", metavar="MODEL", help="Fine-tune this model: a folder, a name on the hub, or a run.")
+@click.option("--all-weights", is_flag=True, help="With --from: train all weights, not a LoRA.")
 def recipe_command(
-    dataset: str, tiny: bool, images: str | None, videos: str | None, finetune: str | None, mini: bool = False
+    dataset: str,
+    tiny: bool,
+    images: str | None,
+    videos: str | None,
+    finetune: str | None,
+    mini: bool = False,
+    start: str | None = None,
+    all_weights: bool = False,
 ) -> None:
     """Print a configuration of the paper's three stages for DATASET, each with the clips of its own decision.
 
     A decision without shards of its own is read from those of an earlier stage.
 
+    With --from, it has one stage instead, which fine-tunes Wan or SVD on the decision --finetune (default: the job's).
+
     Frames and sizes are fitted to the clips. What was fitted, what each stage loses, and the commands that make any
     missing export are printed to stderr.
     """
+    if start and (tiny or mini or images or videos):
+        raise click.UsageError("--from writes one stage, so it takes none of --tiny, --mini, --images and --videos")
+    if all_weights and not start:
+        raise click.UsageError("--all-weights goes with --from")
+    from model.training.tools.fine_tune import fine_tune
     from model.training.tools.recipe import recipe
 
     def act() -> None:
         named = {stage: name for stage, name in (("I", images), ("II", videos), ("III", finetune)) if name}
-        made = recipe(dataset, named, tiny=tiny, mini=mini)
+        if start:
+            made = fine_tune(dataset, start, decision=finetune, all_weights=all_weights)
+        else:
+            made = recipe(dataset, named, tiny=tiny, mini=mini)
         click.echo(made.text, nl=False)
         click.echo("\n".join(made.notes), err=True)
         if made.missing:

@@ -2,7 +2,7 @@
 
 adapter_config.json, adapter_model.safetensors    peft's; what `save_lora` writes
 pytorch_lora_weights.safetensors                  diffusers', one file of any name: what its training scripts write
-any.safetensors                                   ComfyUI's, which is written but not read
+any.safetensors                                   ComfyUI's, for the published network
 
 In diffusers' the rank is that of the shapes. Alpha stands in the file's metadata, or beside each layer's weights, or
 nowhere: then it is the rank.
@@ -32,6 +32,7 @@ CONFIG_FILE = "adapter_config.json"
 WEIGHTS_FILE = "adapter_model.safetensors"
 DIFFUSERS_FILE = "pytorch_lora_weights.safetensors"
 PREFIX = "base_model.model."
+_COMFYUI = "lora_unet_"
 
 
 class LoraError(ValueError):
@@ -77,9 +78,8 @@ def write_for_comfyui(path: Path, target: Path, *, dtype: torch.dtype | None = N
     """
     strength, weights, file = read_lora(path)
     alpha = strength["lora_alpha"] * (math.sqrt(strength["r"]) if strength["use_rslora"] else 1)
-    with torch.device("meta"), Unfilled():
-        layers = VideoUNet(UNetConfig()).state_dict()
-    names, written = sgm_keys(layers, UNetConfig()), {}
+    layers, written = _published_layers(), {}
+    names = _comfyui_names(layers)
     for key, value in weights.items():
         layer, _, part = key.removesuffix(".weight").rpartition(".")
         layer += ".weight"
@@ -88,14 +88,40 @@ def write_for_comfyui(path: Path, target: Path, *, dtype: torch.dtype | None = N
             raise LoraError(
                 f"{file}: {key} {tuple(value.shape)} does not fit the published video UNet, ComfyUI's only one"
             )
-        name = "lora_unet_" + names[layer].removesuffix(".weight").replace(".", "_")
+        name = names[layer]
         written[f"{name}.{'lora_down' if side else 'lora_up'}.weight"] = value
         written[f"{name}.alpha"] = torch.tensor(float(alpha))
     write_weights(written, target, dtype=dtype)
 
 
+def _published_layers() -> dict[str, Tensor]:
+    with torch.device("meta"), Unfilled():
+        return dict(VideoUNet(UNetConfig()).state_dict())
+
+
+def _comfyui_names(layers: dict[str, Tensor]) -> dict[str, str]:
+    """Return ComfyUI's name of each layer, by the key of its weight."""
+    names = {key: name for key, name in sgm_keys(layers, UNetConfig()).items() if key.endswith(".weight")}
+    return {key: _COMFYUI + name.removesuffix(".weight").replace(".", "_") for key, name in names.items()}
+
+
+def _from_comfyui(weights: dict[str, Tensor], file: Path) -> dict[str, Tensor]:
+    """Return the weights under diffusers' names."""
+    layers = {name: key.removesuffix(".weight") for key, name in _comfyui_names(_published_layers()).items()}
+    renamed = {}
+    for key, value in weights.items():
+        name, _, part = key.partition(".")
+        if name not in layers:
+            raise LoraError(f"{file}: {key} is no layer of the published video UNet")
+        renamed[f"{layers[name]}.{part.replace('lora_', 'lora.')}"] = value
+    return renamed
+
+
 def _read_diffusers(file: Path) -> tuple[dict[str, Any], dict[str, Tensor], Path]:
-    weights = {_peft_name(key): value for key, value in _weights(file).items()}
+    stored = _weights(file)
+    if any(key.startswith(_COMFYUI) for key in stored):
+        stored = _from_comfyui(stored, file)
+    weights = {_peft_name(key): value for key, value in stored.items()}
     alphas = {float(weights.pop(key)) for key in list(weights) if key.endswith(".alpha")}
     if len(alphas) > 1:
         raise LoraError(f"{file}: alpha differs between layers ({sorted(alphas)}); one for all layers is supported")

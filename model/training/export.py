@@ -22,6 +22,7 @@ from model.training.checkpoints.publish import publish, scratch_for
 from model.training.checkpoints.results import LORA as LORA
 from model.training.checkpoints.results import MODEL as MODEL
 from model.training.checkpoints.results import kind_of, record_result
+from model.training.model_card import model_card
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
 from model.training.step.ema import whole
@@ -78,6 +79,7 @@ def _save(trainer: StageTrainer, weights: dict[str, torch.Tensor], folder: Path)
     trainer.family.export(trainer.stage, weights, folder)
     for path in folder.rglob("*.safetensors"):
         follow_umask(path)
+    (folder / "README.md").write_text(model_card(trainer), encoding="utf-8")
     if versions := trainer.versions.get(VERSIONS):
         record = {"versions": versions}
         if earlier := trainer.versions.get(EARLIER_VERSIONS):

@@ -12,6 +12,7 @@ from __future__ import annotations
 import importlib
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -33,6 +34,25 @@ from model.training.step.sharding import Blocks
 
 _BUILT_IN = {"svd": "model.families.svd.family:Svd", "wan": "model.families.wan.family:Wan"}
 _WEIGHTS = "model.safetensors"
+
+
+@dataclass(frozen=True)
+class FineTuning:
+    """How a model is usually fine-tuned, before that is fitted to any clips."""
+
+    stage: StageConfig
+    """With a LoRA."""
+    full_learning_rate: float
+    """For training all weights."""
+    source: str
+    """Where these numbers are from."""
+    size_multiple: int
+    frame_step: int = 1
+    """A clip has one frame more than a multiple of this."""
+    fps: float | None = None
+    """The rate that the model has learned, unless it is told each clip's."""
+    download: tuple[str, ...] = ()
+    """For a name on the hub: the options that `hf download` needs."""
 
 
 class Family:
@@ -112,6 +132,11 @@ class Family:
     def add_lora(self, lora: LoraConfig) -> None:
         """Add adapters to the network, and freeze everything else."""
         raise ConfigError(f"lora: {type(self).__name__} has no method add_lora; leave the key out to train all weights")
+
+    @classmethod
+    def fine_tuning(cls, start: str) -> FineTuning | None:
+        """Return the defaults of `train recipe --from`, or None if this folder or hub name is not of the family."""
+        return None
 
     # ---- shapes and costs --------------------------------------------------------------------------------------------
 
@@ -201,6 +226,10 @@ class Family:
     def loaded_first(cls, stage: StageConfig) -> str:
         """Return the name of a file without which the result cannot be loaded. It is written last."""
         return _WEIGHTS
+
+    def usage(self, stage: StageConfig) -> str:
+        """Return Markdown for the model card: how to use the result, which is in the folder RESULT."""
+        return f"`{self.loaded_first(stage)}` has the network of `{type(self).__name__}`."
 
 
 def family_class(name: str = "svd") -> type[Family]:

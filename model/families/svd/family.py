@@ -26,6 +26,7 @@ from model.diffusion.preconditioning import Denoiser
 from model.families.svd.blocks import blocks_of
 from model.families.svd.cost import shape_of, step_flops
 from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder
+from model.families.svd.fine_tuning import fine_tuning, usage
 from model.families.svd.sampling import sample_like
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
 from model.families.svd.workload import Workload, is_trained
@@ -36,7 +37,7 @@ from model.tasks.description import FILE as DESCRIPTION
 from model.tasks.description import ModelDescription
 from model.tasks.model_directory import write_files
 from model.tasks.video_model import VideoModel
-from model.training.family import Family
+from model.training.family import Family, FineTuning
 from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.stage_data.samples import StageData, motion_map
@@ -72,6 +73,10 @@ class Svd(Family):
             return 0
         description = retry(partial(ModelDescription.load, start), f"reading {start}")
         return zlib.crc32(json.dumps(description.to_json()["motion"]).encode())
+
+    @classmethod
+    def fine_tuning(cls, start: str) -> FineTuning | None:
+        return fine_tuning(start)
 
     @property
     def model(self) -> VideoModel:
@@ -162,6 +167,9 @@ class Svd(Family):
         else:
             network.load_state_dict(weights, assign=True)
             write_files(self._parts(network), folder)
+
+    def usage(self, stage: StageConfig) -> str:
+        return usage(stage)
 
     @classmethod
     def loaded_first(cls, stage: StageConfig) -> str:

@@ -11,6 +11,7 @@ from typing import Any
 
 from curation.stored_records import DamagedRecord, parse_record
 from model.errors import ModelDirectoryError
+from model.families.json_files import read_json
 
 INDEX = "model_index.json"
 FRAMES_PER_LATENT = 4
@@ -104,11 +105,3 @@ def why_not_frames(frames: int) -> str | None:
     return (
         f"Wan takes one frame and then groups of four, such as {frames - over} or {frames - over + FRAMES_PER_LATENT}"
     )
-
-
-def read_json(path: Path) -> dict[str, Any]:
-    """Return one of the directory's JSON objects. Raises ModelDirectoryError."""
-    try:
-        return parse_record(dict, path.read_bytes(), path)
-    except (FileNotFoundError, DamagedRecord) as error:
-        raise ModelDirectoryError(f"{path} is missing or damaged; download the model again") from error

@@ -27,10 +27,11 @@ from model.diffusion.loss import mean_outside
 from model.families.wan.costs import WanCosts, forward_flops, network_json
 from model.families.wan.directory import FRAMES_PER_LATENT, INDEX, ClipShape, why_not_frames
 from model.families.wan.encode import WanBatch, WanEncoder
+from model.families.wan.fine_tuning import fine_tuning, usage
 from model.families.wan.lora import LAYERS, add_lora, write_lora
 from model.families.wan.model import WanModel, dtype_of
 from model.tasks.lora_files import DIFFUSERS_FILE
-from model.training.family import Family
+from model.training.family import Family, FineTuning
 from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.step.costs import sizes_of
@@ -62,6 +63,10 @@ class Wan(Family):
     @classmethod
     def load(cls, folder: Path) -> WanModel:
         return WanModel.load(folder)
+
+    @classmethod
+    def fine_tuning(cls, start: str) -> FineTuning | None:
+        return fine_tuning(start)
 
     @property
     def model(self) -> WanModel:
@@ -134,6 +139,9 @@ class Wan(Family):
         else:
             write_lora(weights, stage.lora, folder)
         ClipShape(stage.frames, stage.height, stage.width, sum(stage.fps) / 2).save(folder)
+
+    def usage(self, stage: StageConfig) -> str:
+        return usage(stage)
 
     @classmethod
     def loaded_first(cls, stage: StageConfig) -> str:

@@ -14,8 +14,9 @@ from torch import Tensor
 
 from curation.weights.compat import ensure_torchvision
 from model.errors import ModelDirectoryError, SamplingError
+from model.families.json_files import read_json
 from model.families.wan.autoencoder import WanAutoencoder
-from model.families.wan.directory import INDEX, ClipShape, check_covered, read_json, size_multiple, why_not_frames
+from model.families.wan.directory import INDEX, ClipShape, check_covered, size_multiple, why_not_frames
 from model.families.wan.lora import merge_lora
 from model.families.wan.prompts import Prompts
 

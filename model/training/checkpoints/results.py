@@ -60,6 +60,12 @@ def record_result(folder: Folder, manifest: Manifest, files: Path) -> None:
     write_file(folder / _RECORD, (json.dumps(asdict(record), indent=1) + "\n").encode())
 
 
+def trained_as(folder: Folder) -> Manifest | None:
+    """Return the step and the settings of the result in a stage's folder, if it has recorded one."""
+    record = _read_record(folder)
+    return Manifest(record.step, record.settings, 0, {}) if record else None
+
+
 def keep_model(folder: Folder, step: int, last: str) -> None:
     """Keep a stage's model before it is trained beyond `step`. Other runs and their LoRAs may need those weights.
 

@@ -232,8 +232,14 @@ def _export_with(storage: Storage, decision: str, exports: list[str], notes: lis
     return None
 
 
-def _fitted(stage: StageConfig, table: SampleTable, multiple: int, notes: list[str]) -> dict[str, Any]:
-    """What must change in a stage for most clips to suit it. Each change is added to `notes`."""
+def _fitted(
+    stage: StageConfig, table: SampleTable, multiple: int, notes: list[str], *, frame_step: int = 1, motion: bool = True
+) -> dict[str, Any]:
+    """What must change in a stage for most clips to suit it. Each change is added to `notes`.
+
+    Args:
+        frame_step, motion: as the model's `FineTuning.frame_step` and `Family.needs_motion`.
+    """
     changes: dict[str, Any] = {}
 
     def change(why: str, **values: Any) -> None:
@@ -243,7 +249,7 @@ def _fitted(stage: StageConfig, table: SampleTable, multiple: int, notes: list[s
     lengths = _distinct(table, "length", ("frames", "rate_fps"))
     long_enough = {
         frames: np.average(fits(lengths["frames"], lengths["rate_fps"], frames, stage.fps), weights=lengths["count"])
-        for frames in range(2, stage.frames + 1)
+        for frames in range(1 + frame_step, stage.frames + 1, frame_step)
     }
     frames = max((each for each, fraction in long_enough.items() if fraction >= _ENOUGH), default=stage.frames)
     if frames < stage.frames:
@@ -258,11 +264,14 @@ def _fitted(stage: StageConfig, table: SampleTable, multiple: int, notes: list[s
         change(f"half of the clips have at most {median:.0f} px on their short side", height=height, width=width)
 
     labels = _distinct(table, "labels", ("captions",))
-    if (bare := np.average(labels["captions"] == "", weights=labels["count"])) > 1 - _ENOUGH:
+    bare = np.average(labels["captions"] == "", weights=labels["count"])
+    if stage.task == "text_to_video" and bare > 1 - _ENOUGH:
         change(f"{bare:.0%} of the clips have no caption", uncaptioned="train")
 
     stage = replace(stage, **changes)
-    usable = select(table, wanted_of(stage), sizes=sizes(stage.height, stage.width, multiple, by_aspect=False))
+    usable = select(
+        table, wanted_of(stage, motion=motion), sizes=sizes(stage.height, stage.width, multiple, by_aspect=False)
+    )
     if usable.cropped.clips > (1 - _ENOUGH) * len(usable):
         why = f"{usable.cropped.clips} clips would be cropped to as little as {usable.cropped.least_kept:.0%}"
         change(why, aspect_buckets=True)
@@ -276,12 +285,14 @@ def _distinct(table: SampleTable, group: str, columns: tuple[str, ...]) -> dict[
     return found | {"count": np.concatenate([np.bincount(codes, minlength=len(values)) for values, codes in coded])}
 
 
-def _counts(config: TrainConfig, multiple: int) -> list[str]:
+def _counts(config: TrainConfig, multiple: int, *, motion: bool = True) -> list[str]:
     """How many clips each stage gets, and how many it loses for which reason."""
     held_out, lines = held_out_shards(config), []
     for stage in config.stages:
         try:
-            data = stage_data(config.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out)
+            data = stage_data(
+                config.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out, motion=motion
+            )
         except DataError as error:
             lines.append(f"{stage.name}: {error}")
             continue

@@ -18,7 +18,7 @@ from model.network.key_layouts import sgm_keys
 from model.network.unet import VideoUNet
 from model.network.unet_config import UNetConfig
 from model.tasks.camera_lora import TEMPORAL_ATTENTION, LoraAdapters, LoraError, add_lora, save_lora
-from model.tasks.lora_files import PREFIX, write_for_comfyui
+from model.tasks.lora_files import PREFIX, read_lora, write_for_comfyui
 
 CONFIG = UNetConfig.tiny(cross_attention_dim=16, num_frames=3)
 INPUTS = (
@@ -283,6 +283,9 @@ def test_comfyui_finds_every_layer_of_a_lora_by_the_names_of_the_checkpoint(tmp_
         torch.testing.assert_close(change, state[f"{ours}.lora_B.weight"] @ state[f"{ours}.lora_A.weight"])
         assert found.pop(f"{name}.alpha") == 8
     assert not found
+    read_back, original = read_lora(tmp_path / "pan.safetensors"), read_lora(tmp_path / "lora")
+    assert read_back[0] == original[0]
+    torch.testing.assert_close(read_back[1], original[1])
 
 
 def test_a_lora_of_another_network_is_not_written_for_comfyui(adapters, tmp_path):

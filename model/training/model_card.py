@@ -1,0 +1,52 @@
+"""The README.md of a stage's result. Results get published, so it has no paths."""
+
+from pathlib import PurePath
+
+from curation.url_secrets import without_secrets
+from curation.version import __version__
+from model.training.run_file.config import data_of
+from model.training.stage import StageTrainer
+from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
+
+
+def model_card(trainer: StageTrainer) -> str:
+    """Return what the result is, what it was trained on, and how to use it."""
+    stage = trainer.stage
+    kind = "model" if stage.lora is None else f"LoRA of rank {stage.lora.rank}"
+    tags = ["clipmill", stage.task.replace("_", "-")]
+    if stage.lora is not None:
+        tags.append("lora")
+    rates = " to ".join(f"{rate:g}" for rate in dict.fromkeys(stage.fps))
+    facts = {
+        "Started from": _start(trainer),
+        "Data": ", ".join(_data_names(trainer)),
+        "Clips": trainer.data.summary,
+        "Samples": f"{stage.frames} frames of {stage.width}x{stage.height}, at {rates} fps",
+        "Training": f"{trainer.step} steps of {stage.global_batch}, learning rate {stage.learning_rate:g}",
+    }
+    lines = ["---", f"tags: [{', '.join(tags)}]", "---", "", f"# {stage.name}", ""]
+    lines += [f"A {kind} for {tags[1]}, trained with Clipmill {__version__}.", ""]
+    lines += [f"- **{name}:** {value}" for name, value in facts.items()]
+    lines += ["", "The licenses of the starting model and of the clips may limit its use.", ""]
+    folders = "RESULT is this folder." if stage.lora is None else "RESULT is this folder, and BASE the starting model."
+    return "\n".join([*lines, "## Usage", "", folders, "", trainer.family.usage(stage).strip(), ""])
+
+
+def _start(trainer: StageTrainer) -> str:
+    start = trainer.config.model.start
+    name = "random weights" if start == "random" else f"`{PurePath(start).name}`"
+    for earlier in trainer.config.stages:
+        if earlier.name == trainer.stage.name:
+            break
+        if earlier.lora is None:
+            name += f", then the stage `{earlier.name}`"
+    return name
+
+
+def _data_names(trainer: StageTrainer) -> list[str]:
+    """The versions of Clipmill's exports, or else the last part of each name of shards."""
+    names = [*trainer.versions.get(VERSIONS, ()), *trainer.versions.get(EARLIER_VERSIONS, ())]
+    if not names:
+        sets = data_of(trainer.config.data, trainer.stage).sets
+        names = [PurePath(without_secrets(shards).partition("?")[0]).name for each in sets for shards in each.shards]
+    return [f"`{name}`" for name in dict.fromkeys(names)]

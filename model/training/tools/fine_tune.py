@@ -1,0 +1,176 @@
+"""`clipmill train recipe --from`: the run file that fine-tunes an existing model on one dataset."""
+
+from __future__ import annotations
+
+import math
+import os
+import shlex
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import yaml
+
+from curation.dataset.storage import Storage
+from model.data._splits import held_out_folders
+from model.data.table import SampleTable
+from model.training.checkpoints.results import trained_as
+from model.training.family import FineTuning, family_class
+from model.training.run_file.config import FAMILIES, DataConfig, StageConfig
+from model.training.run_file.config_file import ConfigError, parse_config
+from model.training.run_file.data_sources import redirected, redirected_data
+from model.training.tools.recipe import (
+    _ENOUGH,
+    _PARTS,
+    Recipe,
+    _counts,
+    _decision_for,
+    _decisions,
+    _distinct,
+    _fitted,
+    _missing,
+)
+from model.training.tools.trained_models import finished_model
+
+# These are starting points, which no run on published weights has tuned.
+_EPOCHS, _FEWEST_STEPS, _MOST_STEPS = 10, 500, 5000
+_VALIDATIONS = 10  # in a run
+_HELD_OUT_CLIPS = 8  # each costs four forward passes, and a step about three
+_COMMENTS = {
+    "frames": "",
+    "height": "",
+    "width": "",
+    "fps": "least and greatest rate at which frames are taken",
+    "steps": f"about {_EPOCHS} passes over the clips, within {_FEWEST_STEPS} to {_MOST_STEPS}; raise it to train on",
+    "global_batch": "at least one for each GPU; lower steps in proportion",
+    "learning_rate": "",
+    "p_mean": "of ln sigma: more trains at higher noise",
+    "lora": "without this key, all weights are trained",
+}
+"""The keys of the stage that are written even with their default value."""
+
+
+def fine_tune(dataset: str, start: str, *, decision: str | None = None, all_weights: bool = False) -> Recipe:
+    """Return the run file.
+
+    Args:
+        start: a model's folder, its name on the hub, or a run of our own.
+        decision: default: the job's own.
+
+    Raises:
+        ConfigError, ModelDirectoryError: no dataset, no such decision, or no model that can be trained.
+        DataError: the export cannot be read.
+    """
+    storage, made = Storage(dataset), Recipe()
+    records = _decisions(storage)
+    if not records:
+        raise ConfigError(f"{dataset}: no dataset with a decision; name the output of `clipmill curate`")
+    name = decision or _decision_for(_PARTS[0], records)
+    if name not in records:
+        raise ConfigError(f"{dataset} has no decision {name!r}; there are: {', '.join(records)}")
+    if os.path.exists(start):
+        start = str(finished_model(Path(start)))
+    family, usual = _recognized(start)
+    stage = _usual_stage(usual, start, all_weights=all_weights)
+    if not os.path.exists(start):
+        folder = start.rpartition("/")[2]
+        if not os.path.exists(folder):
+            made.missing.append(shlex.join(["hf", "download", start, *usual.download, "--local-dir", folder]))
+        start = folder
+
+    shards, motion = f"{dataset.rstrip('/')}/shards/{name}", family_class(family).needs_motion
+    to_export = _missing(storage, dataset, name, records)
+    made.missing += to_export
+    made.notes.append(f"{start} is of the family {family}; the clips are those of the decision {name}")
+    if not to_export:
+        table = SampleTable.open(redirected_data(DataConfig(shards=(shards,))).shards)
+        stage = _fitted_to(table, stage, usual, made.notes, motion=motion)
+        if stage.uncaptioned == "train":
+            made.missing.append(shlex.join(["clipmill", "score", dataset, "--set", "models.profile=small"]))
+            made.missing.append(shlex.join(["clipmill", "export", dataset, "--decision", name]))
+            made.notes.append("the profile small writes drafts of captions; docs/captions.md has better models")
+    made.text = _run_file(stage, usual, {"family": family, "start": start}, shards)
+    if not to_export:
+        made.notes += _counts(redirected(parse_config(made.text)), usual.size_multiple, motion=motion)
+        if not held_out_folders([shards]):
+            made.notes.append("for a held-out loss, decide with `--validation 10%`, and export again")
+    return made
+
+
+def _recognized(start: str) -> tuple[str, FineTuning]:
+    for family in FAMILIES:
+        if usual := family_class(family).fine_tuning(start):
+            return family, usual
+    if os.path.isfile(start):
+        raise ConfigError(f"--from {start}: a folder is needed; `clipmill sample convert` makes one of SVD's file")
+    what = "holds no model of SVD or Wan" if os.path.exists(start) else "is no folder, and no SVD or Wan on the hub"
+    raise ConfigError(
+        f"--from {start} {what}. Name one such as Wan-AI/Wan2.1-T2V-1.3B-Diffusers. For another model, "
+        "`clipmill export` writes the clips for another trainer"
+    )
+
+
+def _usual_stage(usual: FineTuning, start: str, *, all_weights: bool) -> StageConfig:
+    stage = replace(usual.stage, steps=_FEWEST_STEPS, global_batch=1)
+    if all_weights:
+        stage = replace(stage, name="all-weights", lora=None, learning_rate=usual.full_learning_rate)
+    if usual.fps is not None:
+        stage = replace(stage, fps=(usual.fps, usual.fps))
+    if earlier := trained_as(Path(start).parent):  # a result of our own keeps its noise
+        stage = replace(stage, p_mean=earlier.settings["p_mean"], p_std=earlier.settings["p_std"])
+    return replace(stage, warmup_steps=min(stage.warmup_steps, _FEWEST_STEPS // 10))
+
+
+def _fitted_to(
+    table: SampleTable, stage: StageConfig, usual: FineTuning, notes: list[str], *, motion: bool
+) -> StageConfig:
+    if usual.fps is not None:
+        stage = replace(stage, fps=_nearest_rates(table, usual.fps))
+        if stage.fps != (usual.fps, usual.fps):
+            notes.append(f"{stage.name}: fps: {list(stage.fps)}, as near to {usual.fps:g} as the clips' frames allow")
+    changes = _fitted(stage, table, usual.size_multiple, notes, frame_step=usual.frame_step, motion=motion)
+    steps = min(max(round(_EPOCHS * len(table), -2), _FEWEST_STEPS), _MOST_STEPS)
+    return replace(stage, **changes, steps=steps)
+
+
+def _nearest_rates(table: SampleTable, fps: float) -> tuple[float, float]:
+    """Return the range in which most clips come nearest to a rate. Only every n-th frame of a clip can be taken."""
+    lengths = _distinct(table, "length", ("rate_fps",))
+    is_known = lengths["rate_fps"] > 0
+    rates, counts = lengths["rate_fps"][is_known], lengths["count"][is_known]
+    if not counts.sum():
+        return fps, fps
+    nearest, rare = rates / np.maximum(1, np.round(rates / fps)), (1 - _ENOUGH) / 2
+    least, most = np.quantile(nearest, [rare, 1 - rare], weights=counts, method="inverted_cdf")
+    return math.floor(least * 10) / 10, math.ceil(most * 10) / 10
+
+
+def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shards: str) -> str:
+    every = stage.steps // _VALIDATIONS
+    head = {
+        "output": f"runs/{stage.name}",
+        "data": {"shards": [shards], "bad_sample": "replace"},
+        "model": model,
+        "compute": {"frozen_precision": "bf16"},
+        "saving": {"every": every, "validate_every": every, "validation_clips": 1, "held_out_clips": _HELD_OUT_CLIPS},
+    }
+    lines = [
+        "# clipmill train validate THIS.yaml    checks it against the clips and the memory",
+        "# clipmill train THIS.yaml             runs it, or resumes it",
+        *_block(head),
+        f"# Rank and learning rate follow {usual.source}.",
+        "stages:",
+        f"  - name: {stage.name}",
+    ]
+    defaults = asdict(StageConfig(name=stage.name))
+    for key, value in asdict(stage).items():
+        if value is not None and (key in _COMMENTS or key == "task" or value != defaults[key]):
+            first, *rest = _block({key: list(value) if isinstance(value, tuple) else value})
+            comment = f"  # {_COMMENTS[key]}" if _COMMENTS.get(key) else ""
+            lines += [f"    {first}{comment}", *(f"    {line}" for line in rest)]
+    return "\n".join(lines) + "\n"
+
+
+def _block(values: dict[str, Any]) -> list[str]:
+    return yaml.safe_dump(values, sort_keys=False, default_flow_style=False, width=math.inf).splitlines()

@@ -1,0 +1,129 @@
+"""The model that a folder stands for: a run, one of its stages, a stage's LoRA, or a checkpoint."""
+
+from __future__ import annotations
+
+import logging
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
+
+import torch
+
+from model.training.checkpoints.manifest import MANIFEST, Manifest, compare_settings, parse_manifest, path_of, steps_in
+from model.training.checkpoints.model_files import weight_settings
+from model.training.checkpoints.results import LORA, MODEL, UNFINISHED, kind_of, trained_as
+from model.training.run import stage_folder
+from model.training.run_file.config import TrainConfig
+from model.training.run_file.config_file import ConfigError, load_config
+from model.training.tools.on_demand import export_checkpoint
+
+log = logging.getLogger("clipmill.train")
+
+
+class Trained(NamedTuple):
+    """A model directory, and a LoRA that goes on it."""
+
+    model: Path
+    lora: Path | None = None
+
+
+class _Place(NamedTuple):
+    """A stage of a run. `step`: of a checkpoint, or None for the stage's result."""
+
+    config: TrainConfig
+    number: int
+    step: int | None
+
+
+@contextmanager
+def trained_model(path: Path) -> Iterator[Trained]:
+    """Provide the model, for as long as the block runs. A checkpoint is exported first. Any other path is itself.
+
+    Raises:
+        ConfigError: the run has no checkpoint yet, or the model under its LoRA is gone.
+        CheckpointProblem, DataError: as `export_checkpoint`, or that model has changed.
+    """
+    place = _place(path)
+    if place is None:
+        yield Trained(path)
+        return
+    config, number, step = place
+    stage, folder = config.stages[number - 1], stage_folder(config, number)
+    trained = trained_as(folder) if step is None else parse_manifest(folder / "checkpoints", step)
+    if trained is not None and not os.path.exists(config.model.start):  # the run began in another folder
+        config = replace(config, model=replace(config.model, start=trained.settings["model.start"]))
+    with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:
+        result = Path(str(folder / kind_of(stage)))
+        if step is not None:
+            result = _exported(config, stage.name, step, Path(scratch, "result"))
+        yield Trained(result) if stage.lora is None else Trained(_base(config, number, trained), result)
+
+
+def finished_model(path: Path) -> Path:
+    """Return the model directory that a path stands for, to start another run from. Raises ConfigError."""
+    place = _place(path)
+    if place is None:
+        return path
+    if place.config.stages[place.number - 1].lora is not None:
+        raise ConfigError(f"{path} is a LoRA; name the model that it was trained on, or raise `steps` to train it on")
+    if place.step is not None:
+        raise ConfigError(f"{path} has no finished model; `clipmill train export` makes one of a checkpoint")
+    return Path(str(stage_folder(place.config, place.number) / MODEL))
+
+
+def _place(path: Path) -> _Place | None:
+    """The run may have moved, so its `output` is where its config.yaml is."""
+    path, step = Path(os.path.abspath(path)), None
+    if path.parent.name == "checkpoints" and (path / MANIFEST).is_file():
+        step = next(each for each in steps_in(path.parent) if path_of(path.parent, each) == path)
+        path = path.parents[1]
+    elif path.name == LORA and (path.parent / "result.json").is_file():
+        path = path.parent
+    is_stage = any((path / name).exists() for name in ("checkpoints", "result.json"))
+    run = path.parent if is_stage else path
+    if not (run / "config.yaml").is_file() or not any(run.glob("01-*")):
+        return None
+    config = replace(load_config(run / "config.yaml"), output=str(run))
+    for number in range(len(config.stages), 0, -1):
+        folder = Path(str(stage_folder(config, number)))
+        if is_stage and folder != path:
+            continue
+        if step is not None:
+            return _Place(config, number, step)
+        if (folder / kind_of(config.stages[number - 1])).is_dir() and not (folder / UNFINISHED).exists():
+            return _Place(config, number, None)
+        if steps := steps_in(folder / "checkpoints"):
+            return _Place(config, number, steps[-1])
+    raise ConfigError(f"{path} holds no checkpoint yet; `saving.every` says when the first one is written")
+
+
+def _exported(config: TrainConfig, stage: str, step: int, folder: Path) -> Path:
+    if int(os.environ.get("WORLD_SIZE", 1)) > 1:  # each would wait for the others as ranks of one run
+        raise ConfigError(f"several processes cannot read a checkpoint of {stage}; run `clipmill train export` first")
+    log.warning("exporting the checkpoint of step %d of %s", step, stage)
+    threads = torch.get_num_threads()
+    try:
+        return export_checkpoint(config, stage, step, folder)
+    finally:
+        torch.set_num_threads(threads)
+
+
+def _base(config: TrainConfig, number: int, trained: Manifest | None) -> Path:
+    """Return the model on which a stage has trained its LoRA."""
+    for earlier in range(number - 1, 0, -1):
+        if config.stages[earlier - 1].lora is None:
+            return Path(str(stage_folder(config, earlier) / MODEL))
+    folder, model = stage_folder(config, number), config.model
+    parts = {model.autoencoder, model.text_encoder, model.image_encoder}
+    if not os.path.exists(model.start) or parts != {"from start"}:
+        raise ConfigError(
+            f"the LoRA of {folder} needs {model.start} with the run's encoders, and no such model is there; "
+            "name the model, and give the LoRA with --lora"
+        )
+    if trained is not None:
+        compare_settings(trained, {"model.start": os.path.abspath(model.start)} | weight_settings(model), folder)
+    return Path(model.start)

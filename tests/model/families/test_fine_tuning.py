@@ -1,0 +1,113 @@
+"""`train recipe --from` writes a run that trains, and `sample` takes that run or its checkpoints as its model."""
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from model.commands.sample import sample
+from model.commands.train import train
+from model.tasks.random_model import tiny_random_model
+from model.training.run import run
+from model.training.run_file.config import TrainConfig
+from model.training.run_file.config_file import parse_config
+from tests.model.families.tiny_wan import write_wan
+from tests.model.training.test_training_recipe import decide, export
+from tests.model.training.training_shards import clip
+
+
+@pytest.fixture(autouse=True)
+def _dataset(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("dataset").mkdir()
+    decide(Path("dataset"), "default")
+    export(Path("dataset"), "default", [clip(n, frames=22, rate=24, size=(32, 48)) for n in range(3)])
+
+
+def recipe(*arguments):
+    return CliRunner().invoke(train, ["recipe", "dataset", *map(str, arguments)], catch_exceptions=False)
+
+
+def shortened(text: str) -> TrainConfig:
+    config = parse_config(text)
+    return replace(
+        config,
+        stages=(replace(config.stages[0], steps=2, learning_rate=0.01, warmup_steps=0),),
+        data=replace(config.data, workers=0),
+        compute=replace(config.compute, precision="fp32", frozen_precision="fp32"),
+        saving=replace(config.saving, every=1),
+    )
+
+
+def video(*arguments) -> bytes:
+    command = ["text-to-video", "--prompt", "a dog", "--steps", "2", "-o", "out.mp4", *map(str, arguments)]
+    done = CliRunner().invoke(sample, command, catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    return Path("out.mp4").read_bytes()
+
+
+def test_a_lora_of_wan_is_fitted_to_the_clips_and_sampled_from_its_run_and_its_checkpoints(tmp_path, wan):
+    shutil.copytree(wan, "base")
+    text = recipe("--from", "base").stdout
+    (stage,) = parse_config(text).stages
+    assert (stage.frames, stage.height, stage.width, stage.fps, stage.lora.rank) == (9, 32, 48, (12, 12), 32)
+    assert "{" not in text
+    assert "DiffSynth-Studio" in text
+    lora = run(shortened(text))
+    card = (lora / "README.md").read_text()
+    assert all(part in card for part in ("`base`", "`default`", "3 samples", "load_lora_weights", "--lora RESULT"))
+    assert str(tmp_path) not in card
+
+    trained = video("--model", "base", "--lora", lora)
+    assert trained != video("--model", "base", "--lora", f"{lora}:0")
+    for folder in ("runs/lora", lora, "runs/lora/01-lora/checkpoints/step-00000002"):
+        assert video("--model", folder) == trained
+    assert video("--model", "runs/lora/01-lora/checkpoints/step-00000001") != trained
+    assert "is a LoRA" in recipe("--from", "runs/lora").stderr
+
+    shutil.rmtree("base")
+    refused = ["text-to-video", "--prompt", "a dog", "--model", "runs/lora"]
+    assert "no such model is there" in CliRunner().invoke(sample, refused).output
+    write_wan(Path("base"), "2.2")
+    assert "other weights" in CliRunner().invoke(sample, refused).output
+
+
+def test_a_run_of_all_of_svds_weights_is_the_start_of_a_lora():
+    tiny_random_model("text_to_video", frames=4).save("base")
+    run(shortened(recipe("--from", "base", "--all-weights").stdout))
+    config = shortened(recipe("--from", "runs/all-weights").stdout)
+    assert (config.model.family, Path(config.model.start).parent.name) == ("svd", "01-all-weights")
+    lora = run(config)
+    assert video("--model", "runs/lora") == video("--model", "runs/all-weights", "--lora", lora)
+
+
+def test_what_is_missing_is_named_with_its_commands():
+    decide(Path("dataset"), "bare")
+    arguments = ("--from", "Wan-AI/Wan2.2-TI2V-5B-Diffusers", "--finetune", "bare")
+    said = recipe(*arguments).stderr
+    assert "hf download Wan-AI/Wan2.2-TI2V-5B-Diffusers --local-dir Wan2.2-TI2V-5B-Diffusers" in said
+    assert "clipmill export dataset --decision bare" in said
+    export(Path("dataset"), "bare", [(*clip(0, caption_spatial="", caption_temporal="")[:3], "")])
+    assert "clipmill score dataset --set models.profile=small" in recipe(*arguments).stderr
+    of_svd = recipe("--from", "stabilityai/stable-video-diffusion-img2vid-xt", "--finetune", "bare")
+    assert parse_config(of_svd.stdout).stages[0].task == "image_to_video"
+    assert "clipmill score" not in of_svd.stderr
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("--from Wan-AI/Wan2.2-T2V-A14B-Diffusers", "A14B-Diffusers is neither"),
+        ("--from nothing", "is no folder"),
+        ("--from dataset", "holds no model"),
+        ("--from dataset --finetune other", "no decision 'other'"),
+        ("--from dataset --tiny", "takes none of"),
+        ("--all-weights", "goes with --from"),
+    ],
+)
+def test_what_cannot_be_fine_tuned_is_refused(arguments, message):
+    done = recipe(*arguments.split())
+    assert (done.stdout, done.exit_code > 0) == ("", True)
+    assert message in done.stderr
