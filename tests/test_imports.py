@@ -33,7 +33,7 @@ FOLDERS = {
     "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS} {COMPATIBILITY}",
     "model": (
         "errors permissions network conditioning diffusion data video_io tasks training families evaluation world "
-        "commands"
+        "api commands"
     ),
     "clipmill": "",
 }
@@ -60,7 +60,7 @@ KNOWS = {
     "workers": {"curation"},
     "pipelines": {"curation", "workers"},
     "model": {"curation"},
-    "clipmill": {"curation", "pipelines"},
+    "clipmill": {"curation", "pipelines", "model"},
 }
 """Packages that a package may import."""
 TABLES = {"curation.moved", "curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}

@@ -22,7 +22,7 @@ def python(folder, *arguments):
 def test_the_import_loads_no_library_and_every_name_is_documented(tmp_path):
     done = python(tmp_path, "-c", "import clipmill, sys; print({'numpy', 'pyarrow', 'curation'} & set(sys.modules))")
     assert (done.stdout, done.stderr) == ("set()\n", "")
-    for name in clipmill.__all__:
+    for name in dir(clipmill):
         assert getattr(clipmill, name).__doc__
         assert re.search(rf"`{name}[`(]", PAGE)
     assert not hasattr(clipmill, "curated")
@@ -39,6 +39,8 @@ def test_no_module_evaluates_duckdbs_types_in_annotations():
 def test_a_module_that_hides_one_of_ours_is_named(tmp_path):
     (tmp_path / "workers.py").touch()
     assert "workers.py hides Clipmill's own" in python(tmp_path, "-c", "from clipmill import curate").stderr
+    (tmp_path / "workers.py").rename(tmp_path / "model.py")
+    assert "model.py hides Clipmill's own" in python(tmp_path, "-c", "from clipmill import train").stderr
 
 
 @pytest.mark.timeout(600)

@@ -115,7 +115,7 @@ class ClipDataset(Dataset[TrainingSample]):
         crop = self.streams.draws(Purpose.CROP, ordinal) if self._random_crop else None
         sample = TrainingSample(
             ordinal, key, url, 1.0, _number(row["motion"]), self._caption(url, row, meta, ordinal),
-            _number(row["elevation_deg"]), None,
+            _number(row["elevation_deg"]), None, meta=meta,
         )  # fmt: skip
         kind = MEDIA[row["media"]]
         size = (bucket.height, bucket.width)
@@ -135,6 +135,9 @@ class ClipDataset(Dataset[TrainingSample]):
             raise SampleError(f"sample {key} of {url}: {error}") from error
         sample.frames, sample.fps = taken.pixels, max(1.0, taken.fps)
         sample.mask, sample.first_s, sample.crop = taken.mask, taken.first_s, taken.crop
+        start_s = meta.get("start_s")  # other tools' shards may lack it
+        if isinstance(start_s, int | float) and taken.times_s is not None:
+            sample.source_times_s = start_s + taken.times_s
         return sample
 
     def _caption(self, url: str, row: dict[str, Any], meta: dict[str, Any], ordinal: int) -> str:

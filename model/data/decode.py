@@ -42,6 +42,7 @@ class Frames:
     first_s: float  # time of the first one in the clip
     mask: np.ndarray | None = None  # bool (T, H, W), true under the clip's mask; None for a clip without one
     crop: tuple[float, float, float, float] | None = None  # left, top, right, bottom, as fractions of the upright frame
+    times_s: np.ndarray | None = None  # of each frame in the clip, (T,)
 
 
 class _Window(NamedTuple):
@@ -297,7 +298,8 @@ def _with_window(pixels: np.ndarray, times_s: np.ndarray, mask: Mask, frame: av.
     top, left = int(is_taken.any(axis=1).argmax()), int(is_taken.any(axis=0).argmax())
     bottom, right = top + pixels.shape[1], left + pixels.shape[2]
     covered = draw_mask(mask, times_s, (width, height))[:, top:bottom, left:right] if mask else None
-    return Frames(pixels, 0.0, float(times_s[0]), covered, (left / width, top / height, right / width, bottom / height))
+    crop = (left / width, top / height, right / width, bottom / height)
+    return Frames(pixels, 0.0, float(times_s[0]), covered, crop, times_s)
 
 
 def read_image(

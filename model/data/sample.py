@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Any
 
 import numpy as np
 from torch import Tensor
@@ -28,6 +29,8 @@ class TrainingSample:
     first_s: float = 0.0  # time of the first frame in the clip
     crop: tuple[float, float, float, float] | None = None  # see `Frames.crop`; not known of latents
     tensors: dict[str, Tensor] | None = None  # on the training device, in place of the arrays above (transfer.py)
+    meta: dict[str, Any] = field(default_factory=dict)  # the clip's json
+    source_times_s: np.ndarray | None = None  # of each frame in the source video, (T,); not known of latents
 
 
 def signed(frames: Tensor) -> Tensor:

@@ -13,6 +13,7 @@ from torch import Tensor
 
 from model.data.buckets import Bucket
 from model.data.sample import TrainingSample
+from model.training.run_file.config_file import ConfigError
 from model.training.step.encoding import BatchEncoder
 from model.training.step.gradients import Gradients
 
@@ -53,6 +54,8 @@ class Passes:
             batch = self.encoder(loaded)
             self.gradients.begin_micro_step(is_last=number == len(self.places))
             each = self.losses_of(batch)
+            if each.shape != (len(loaded),):
+                raise ConfigError(f"model.family: `losses` gave {tuple(each.shape)}, not one loss for each sample")
             counted = int((places < self.global_batch).sum())  # padding comes last
             (each[:counted].sum() / self.global_batch).backward()
             self.gradients.end_micro_step()

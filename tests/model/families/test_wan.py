@@ -13,18 +13,23 @@ import torch
 from click.testing import CliRunner
 from safetensors.torch import load_file, save_file
 
+from curation.weights.unfilled import Unfilled
 from model.commands.sample import sample as sample_command
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample
 from model.errors import ModelDirectoryError
+from model.families.wan.autoencoder import WanAutoencoder
 from model.families.wan.directory import ClipShape
+from model.families.wan.family import Wan
 from model.families.wan.lora import merge_lora
 from model.families.wan.model import WanModel
+from model.families.wan.prompts import Prompts
 from model.tasks.lora_files import DIFFUSERS_FILE, LoraError
 from model.training.checkpoints.checkpoint import steps_in
 from model.training.family import starting_point
-from model.training.run import run
+from model.training.run import checked_layout, run
 from model.training.run_file.config_file import ConfigError
+from model.training.step.hardware import H100_TFLOPS, Hardware
 from model.training.tools.precompute import precompute
 from model.training.tools.preview import preview
 from model.training.tools.validate import validate
@@ -33,6 +38,10 @@ from tests.model.training.training_configs import written
 from tests.model.training.training_runs import finish, same_bits, signal_when, start
 from tests.model.training.training_shards import clip, write_shard
 
+NEWER_AUTOENCODER = {
+    "base_dim": 160, "decoder_base_dim": 256, "z_dim": 48, "is_residual": True, "in_channels": 12, "out_channels": 12,
+    "patch_size": 2, "scale_factor_spatial": 16,
+}  # fmt: skip
 CPU = torch.device("cpu")
 LORA = "name: a, steps: 3, lora: {rank: 4, alpha: 8}"
 
@@ -221,3 +230,35 @@ def test_the_command_samples_wan_and_refuses_the_options_of_svd(tmp_path, wan):
     assert "--motion-bucket is for SVD" in sampled(*dog, "--motion-bucket", 127)
     assert "such as 5 or 9" in sampled(*dog, "--frames", 6)
     assert "is a Wan model" in sampled("image-to-video", "--image", tmp_path / "list.csv")
+
+
+@pytest.mark.parametrize(
+    ("network", "stage", "ranks", "card_gb"),
+    [
+        ({"num_attention_heads": 12, "ffn_dim": 8960}, {"frames": 81, "height": 480, "width": 832}, 1, 24),
+        (
+            {"num_attention_heads": 24, "ffn_dim": 14336, "in_channels": 48, "out_channels": 48},
+            {"frames": 121, "height": 704, "width": 1280, "lora": None, "global_batch": 8, "ema_decay": 0.999}, 8, 80,
+        ),
+    ],
+    ids=["a LoRA of 1.3 B", "all weights of 5 B"],
+)  # fmt: skip
+def test_the_published_sizes_are_estimated_to_fit(tmp_path, network, stage, ranks, card_gb):
+    """`pytest -s` prints the estimates."""
+    from diffusers import AutoencoderKLWan, WanTransformer3DModel
+    from transformers import UMT5Config, UMT5EncoderModel
+
+    text = UMT5Config(vocab_size=256384, d_model=4096, d_ff=10240, num_layers=24, num_heads=64)
+    with torch.device("meta"), Unfilled():
+        autoencoder = AutoencoderKLWan(**(NEWER_AUTOENCODER if ranks > 1 else {}))
+        transformer = WanTransformer3DModel(num_layers=30, **network)
+        model = WanModel(transformer, WanAutoencoder(autoencoder), Prompts(None, UMT5EncoderModel(text)), None, False)
+    config = wan_run(
+        tmp_path, tmp_path, tmp_path, "name: a, ema_decay: 0, lora: {rank: 32}", compute="frozen_precision: bf16"
+    )
+    stage = replace(config.stages[0], **{"global_batch": 1} | stage)
+    hardware = Hardware((ranks,), card_gb * 10**9, 12, H100_TFLOPS)
+    layout = checked_layout(config, stage, Wan(model), hardware)
+    parameters = [sum(p.numel() for p in each.parameters()) for each in (transformer, model.prompts.encoder)]
+    print(f"{parameters} parameters; {layout}; {layout.memory}; {layout.planner.workload.sample_flops:.3g} FLOP")
+    assert layout.memory.total < 0.8 * hardware.memory

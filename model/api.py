@@ -1,0 +1,173 @@
+"""Training, sampling and the loader from Python. `clipmill` offers these; see docs/reference/training-python.md."""
+
+from __future__ import annotations
+
+import json
+import logging
+import math
+import os
+from collections.abc import Generator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import torch
+import yaml
+from torch import Tensor
+
+from model.data.loader import load_batches
+from model.data.sample import TrainingSample
+from model.errors import SamplingError
+from model.families.wan.directory import is_wan, usual_shape
+from model.families.wan.model import GUIDANCE, STEPS, WanModel
+from model.network._device import default_device
+from model.tasks import ImageToVideo, TextToVideo, VideoModel
+from model.tasks.camera_lora import LoraAdapters
+from model.training.run import run as run_stages
+from model.training.run_file.config import TrainConfig
+from model.training.run_file.config_file import ConfigError, load_config, parse_config
+from model.training.run_file.data_sources import redirected
+from model.training.stage_data.samples import stage_data
+from model.training.stage_data.stage_shards import held_out_shards
+from model.training.tools.trained_models import trained_model
+from model.video_io import read_image, write_video
+
+log = logging.getLogger("clipmill.train")
+_BUCKET_MULTIPLE = 64  # the sides of other aspect ratios are multiples of this, if the given ones are
+
+
+def train(run: str | Path | Mapping[str, Any]) -> str:
+    """Train or resume a run, and return the folder or URL of its last result. Under torchrun, every rank calls this.
+
+    Args:
+        run: a run file, or its content.
+
+    Raises:
+        ConfigError, DataError: the run or its shards cannot be used.
+    """
+    config = _config_of(run, "run") if isinstance(run, Mapping) else load_config(run)
+    if not log.hasHandlers():  # a program that has set up logging keeps its own
+        log.addHandler(logging.StreamHandler())
+        log.setLevel(logging.INFO)
+    return str(run_stages(config))
+
+
+def sample(
+    model: str | Path,
+    prompt: str | None = None,
+    *,
+    image: str | Path | None = None,
+    output: str | Path | None = None,
+    lora: str | Path | None = None,
+    frames: int | None = None,
+    size: tuple[int, int] | None = None,
+    steps: int | None = None,
+    guidance: float | None = None,
+    seed: int = 23,
+    device: str | torch.device | None = None,
+    dtype: torch.dtype = torch.float32,
+) -> Tensor:
+    """Return a video (T, 3, H, W) on [-1, 1], from a prompt or from an image. What is not given is the model's own.
+
+    Args:
+        model: a model of SVD or Wan, a run, a stage or a checkpoint.
+        output: a file to write it to as well.
+        size: (width, height).
+
+    Raises:
+        SamplingError: the model cannot make this video.
+        ValueError, ConfigError: the model or the LoRA cannot be read.
+    """
+    if (prompt is None) == (image is None):
+        raise SamplingError("give either a prompt or an image")
+    device = torch.device(device or default_device())
+    with trained_model(Path(model)) as (folder, own_lora):
+        loras = [(str(each), 1.0) for each in (own_lora, lora) if each is not None]
+        if is_wan(folder):
+            if prompt is None:
+                raise SamplingError(f"{model} is a Wan model, which takes a prompt and no image")
+            usual = usual_shape(folder, loras)
+            width, height = size or (usual.width, usual.height)
+            shape = replace(usual, frames=frames or usual.frames, width=width, height=height)
+            wan, fps = WanModel.load(folder, dtype), usual.fps
+            wan.prepare_for_sampling(device, loras)
+            video = wan.sample(
+                prompt, shape, device=device, text_dtype=dtype, seed=seed, steps=steps or STEPS,
+                guidance=GUIDANCE if guidance is None else guidance,
+            )  # fmt: skip
+        else:
+            svd = _svd_with_loras(folder, loras, device, dtype)
+            about, fps = svd.description, svd.description.fps
+            width, height = size or (about.width, about.height)
+            options = svd.options(seed=seed, steps=steps or about.steps, guider=about.default_guider(None, guidance))
+            given: dict[str, Any] = {"frames": frames, "fps": fps, "options": options}
+            if image is not None:
+                video = ImageToVideo(svd)(read_image(image, (width, height)), **given)[0]
+            else:
+                video = TextToVideo(svd)(str(prompt), width=width, height=height, **given)[0]
+    if output is not None:
+        write_video(video, output, fps=fps)
+    return video
+
+
+def batches(
+    shards: str | Path | Sequence[str | Path],
+    *,
+    steps: int,
+    global_batch: int,
+    frames: int,
+    height: int,
+    width: int,
+    first_step: int = 0,
+    rank: int = 0,
+    world_size: int = 1,
+    workers: int = 2,
+    seed: int = 0,
+    **stage: Any,
+) -> Generator[list[TrainingSample]]:
+    """Return this rank's samples for each step from `first_step` up to `steps`. Held-out videos are left out.
+
+    A step's samples depend only on the shards, the seed and the step. So to resume, on any number of ranks, give the
+    number of steps that are done as `first_step`.
+
+    Args:
+        stage: other keys of a run file's stage, such as `fps` and `crop`.
+
+    Raises:
+        ConfigError, DataError: the arguments or the shards cannot be used.
+    """
+    if not 0 <= rank < world_size or global_batch % world_size:
+        raise ConfigError(f"rank {rank} of world_size {world_size} gets no equal part of global_batch {global_batch}")
+    if not 0 <= first_step <= steps:
+        raise ConfigError(f"first_step: {first_step}; from 0 to steps, which is {steps}")
+    stage = {"name": "batches", "task": "text_to_video", "uncaptioned": "train", **stage}
+    stage |= {"steps": steps, "global_batch": global_batch, "frames": frames, "height": height, "width": width}
+    data = {"shards": [shards] if isinstance(shards, str | Path) else list(shards), "workers": workers}
+    config = redirected(_config_of({"output": "unused", "data": data, "seed": seed, "stages": [stage]}, "batches"))
+    found = stage_data(
+        config.data, config.stages[0], seed=seed, size_multiple=math.gcd(height, width, _BUCKET_MULTIPLE),
+        held_out=held_out_shards(config), motion=False,
+    )  # fmt: skip
+    return load_batches(
+        found.dataset, first_step=first_step, last_step=steps, micro_batch=global_batch // world_size, rank=rank,
+        world=world_size, workers=workers,
+    )  # fmt: skip
+
+
+def _config_of(content: Mapping[str, Any], source: str) -> TrainConfig:
+    """Through its text, so that it is checked as a file is. Paths and tuples become plain values."""
+    plain = json.loads(json.dumps(dict(content), default=os.fspath))
+    return parse_config(yaml.safe_dump(plain), source)
+
+
+def _svd_with_loras(
+    folder: Path, loras: Sequence[tuple[str, float]], device: torch.device, dtype: torch.dtype
+) -> VideoModel:
+    model = VideoModel.load(folder, device=device, dtype=dtype)
+    adapters = LoraAdapters(model.unet)
+    for number, (path, scale) in enumerate(loras):
+        adapters.load(path, name=f"lora-{number}", scale=scale)
+    if loras:
+        adapters.merge()
+    model.unet.prepare_for_sampling()
+    return model
