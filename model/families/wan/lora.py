@@ -74,7 +74,7 @@ def merge_lora(transformer: Any, path: Path, scale: float = 1.0) -> None:
     for key in converted:
         layer = key.removeprefix("transformer.").rpartition(".lora_")[0]
         down, up = (converted.get(f"transformer.{layer}.lora_{side}.weight") for side in "AB")
-        weight = weights.get(f"{layer}.weight")
+        weight: Any = weights.get(f"{layer}.weight")
         is_whole = key.endswith(".weight") and weight is not None and down is not None and up is not None
         if not is_whole or weight.shape != (len(up), down.shape[-1]):
             raise LoraError(f"{file}: {key} does not fit this model; give the one that the LoRA was trained on")

@@ -58,7 +58,7 @@ class WanModel:
             tokenizer = AutoTokenizer.from_pretrained(part, trust_remote_code=False)
         return cls(
             transformer=_network(diffusers.WanTransformer3DModel, folder / "transformer", torch_dtype=dtype),
-            autoencoder=WanAutoencoder(_network(diffusers.AutoencoderKLWan, folder / "vae")),
+            autoencoder=WanAutoencoder(_network(diffusers.AutoencoderKLWan, folder / "vae", torch_dtype=torch.float32)),
             prompts=Prompts(tokenizer, _network(UMT5EncoderModel, folder / "text_encoder", dtype="auto")),
             scheduler=getattr(diffusers, kind).from_pretrained(folder / "scheduler"),
             expand_timesteps=bool(read_json(folder / INDEX).get("expand_timesteps")),
@@ -148,11 +148,13 @@ def dtype_of(precision: str) -> torch.dtype:
 
 
 def _network(kind: Any, folder: Path, **options: Any) -> Any:
-    """Both libraries only warn of weights that a file lacks, and go on with others."""
+    """Both libraries only warn of weights that a file lacks, and use random ones."""
     with _reading(folder):
         network, report = kind.from_pretrained(folder, use_safetensors=True, output_loading_info=True, **options)
     if missing := sorted(report["missing_keys"]):
         raise ModelDirectoryError(f"{folder} lacks {len(missing)} weights, first {missing[0]}; download it again")
+    if hasattr(network, "register_to_config"):  # diffusers would write this path into a model that gets published
+        network.register_to_config(_name_or_path="")
     return network
 
 

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from safetensors.torch import load_file, save_file
 
 from curation.weights.unfilled import Unfilled
+from model.commands.for_service import answer
 from model.commands.sample import sample as sample_command
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample
@@ -28,7 +29,7 @@ from model.tasks.lora_files import DIFFUSERS_FILE, LoraError
 from model.training.checkpoints.checkpoint import steps_in
 from model.training.family import starting_point
 from model.training.run import checked_layout, run
-from model.training.run_file.config_file import ConfigError
+from model.training.run_file.config_file import ConfigError, render
 from model.training.step.hardware import H100_TFLOPS, Hardware
 from model.training.tools.precompute import precompute
 from model.training.tools.preview import preview
@@ -103,6 +104,7 @@ def test_all_weights_and_then_a_lora_train_in_bfloat16_and_load_in_diffusers(tmp
     assert {weight.dtype for weight in load_file(lora / DIFFUSERS_FILE).values()} == {torch.float32}
     torch.testing.assert_close(ours(WanModel.load(trained)), of_diffusers(trained), atol=1e-4, rtol=0)
     assert run(config) == lora
+    assert not [path for path in trained.rglob("*.json") if str(wan) in path.read_text()]
 
 
 def test_the_loss_is_that_of_diffusers_flow_matching_and_leaves_out_what_is_masked(tmp_path, wan):
@@ -215,6 +217,13 @@ def test_a_lora_of_another_network_is_refused(tmp_path, wan, layer):
     save_file(weights, tmp_path / "other.safetensors")
     with pytest.raises(LoraError, match="does not fit this model"):
         merge_lora(WanModel.load(wan).transformer, tmp_path / "other.safetensors")
+
+
+def test_the_service_accepts_a_run_of_wan(tmp_path, shards, wan):
+    text = render(wan_run(tmp_path, shards, wan, LORA))
+    where = {"roots": [str(shards), str(wan)], "datasets": str(shards), "folder": None}
+    answered = answer({"action": "check", "text": text, **where, "nodes": [{"CPU": 2}], "ranks": 1, "gpus": False})
+    assert answered["notes"][0].startswith("a: 4 samples")
 
 
 def test_the_command_samples_wan_and_refuses_the_options_of_svd(tmp_path, wan):
