@@ -36,7 +36,7 @@ class Attention(nn.Module):
     """Multi-head attention with bias-free projections; named as in diffusers and peft (to_q, to_k, to_v, to_out.0)."""
 
     in_float32 = False
-    """Compute the attention itself in float32 (training in bfloat16 on CPUs, see training/parallelize.py)."""
+    """Compute the attention itself in float32 (training in bfloat16 on CPUs, see families/svd/blocks.py)."""
 
     def __init__(self, dim: int, heads: int, context_dim: int | None = None) -> None:
         super().__init__()
