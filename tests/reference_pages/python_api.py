@@ -23,7 +23,7 @@ _INTERNAL = re.compile(r"\w+\._.*|Column\..*|Clips\.(current|dataset)")
 def all_names() -> str:
     """Return a section for each function and class, and a table of the exceptions."""
     functions, classes, exceptions = [], [], []
-    for name in dict.fromkeys([*_FIRST, *clipmill.__all__]):
+    for name in dict.fromkeys([*_FIRST, *clipmill.__all__, *dir(clipmill)]):
         offered = getattr(clipmill, name)
         if not inspect.isclass(offered):
             functions.append(f"## clipmill.{name}\n\n{_function(name, offered)}")

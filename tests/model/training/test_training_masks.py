@@ -17,7 +17,7 @@ from model.data.shards import SampleError
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.preconditioning import Denoiser
 from model.training.run import run
-from model.training.stage_data.precompute import precompute
+from model.training.tools.precompute import precompute
 from tests.model.data.small_dataset import small_dataset
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, encode, write_shard
@@ -72,7 +72,7 @@ class Zeros(torch.nn.Linear):
 
 
 @pytest.mark.parametrize("weighted", [False, True])
-def test_the_loss_is_the_mean_outside_the_mask(weighted):
+def test_the_loss_is_themean_outside_the_mask(weighted):
     x0, noise = torch.randn(2, 3, 2, 5, 4, 4, generator=torch.Generator().manual_seed(0))
     mask = torch.zeros(3, 2, 4, 4, dtype=torch.bool)
     mask[1, :, 3:], mask[2] = True, True

@@ -1,0 +1,183 @@
+"""What a step costs, before it is run: floating-point operations and bytes.
+
+Nothing is estimated by formula: the network is built without memory, one sample is sent through it, and operations and
+tensors saved for the backward pass are counted as PyTorch itself does them, with the run's own checkpointing. Only what
+is small enough to be run in less time than that takes is run.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import dataclass, replace
+from functools import lru_cache, partial
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch._subclasses.fake_tensor import FakeTensorMode
+from torch.utils._python_dispatch import TorchDispatchMode
+from torch.utils.flop_counter import FlopCounterMode
+
+from curation.weights.unfilled import Unfilled
+from model.families.svd.blocks import blocks_to_recompute, checkpoint_blocks
+from model.network.activation_memory import ActivationBytes, count_activations
+from model.network.key_layouts import is_temporal
+from model.network.unet import UNetConfig, VideoUNet
+from model.tasks.camera_lora import TEMPORAL_ATTENTION
+from model.training.run_file.config import ComputeConfig
+from model.training.step.costs import MemoryEstimate, NetworkSizes, weight_memory
+from model.training.step.sharding import KEPT
+
+SMALL_CHANNELS, SMALL_PLACES = 64, 1024
+"""Networks and batches up to this size (batch x frames x height x width) are run on the CPU to count their bytes."""
+
+
+@dataclass(frozen=True)
+class Shape:
+    """What goes through the network at once."""
+
+    batch: int
+    frames: int
+    height: int  # of the latent
+    width: int
+    tokens: int
+
+
+@lru_cache
+def forward_flops(config: UNetConfig, shape: Shape) -> float:
+    """Floating-point operations of one forward pass (a multiply-add counts 2)."""
+    with torch.device("meta"):
+        _, forward = _without_memory(config, shape, torch.float32)
+    with FlopCounterMode(display=False) as counter, torch.no_grad():
+        forward()
+    return float(counter.get_total_flops())
+
+
+def shape_of(x: Tensor, context: Tensor) -> Shape:
+    """Of a batch of latents (B, T, C, h, w) and its context (B, S, D)."""
+    return Shape(x.shape[0], x.shape[1], x.shape[3], x.shape[4], context.shape[1])
+
+
+def step_flops(config: UNetConfig, shape: Shape, trained_share: float = 1.0) -> float:
+    """Of a forward and a backward pass: forward, gradients of activations and gradients of the weights that are
+    trained cost the same each. Recomputation does not count as useful work."""
+    return (2 + trained_share) * shape.batch * forward_flops(config, replace(shape, batch=1))
+
+
+def activation_bytes(config: UNetConfig, shape: Shape, compute: ComputeConfig) -> ActivationBytes:
+    """Bytes kept from forward to backward with the run's own checkpointing, and by the largest recomputed block.
+
+    Counts the storages that autograd saves, each once, parameters not. Workspace of kernels comes on top.
+    """
+    return _activations(config, shape, compute)
+
+
+def _activations(config: UNetConfig, shape: Shape, compute: ComputeConfig, lora: bool = False) -> ActivationBytes:
+    """One sample is counted, once: the bytes grow in proportion to the batch."""
+    one = _counted(config, replace(shape, batch=1), compute.precision, compute.checkpointing, lora)
+    kept, largest = one.kept, one.largest_recompute
+    if (blocks := compute.checkpointed_blocks) is not None:
+        kept += sum(one.by_module[blocks:])
+        largest = min(largest, max(one.by_module[:blocks], default=0))
+    return ActivationBytes(shape.batch * kept, shape.batch * largest)
+
+
+@lru_cache
+def _counted(
+    config: UNetConfig, shape: Shape, precision: str, checkpointing: str, lora: bool = False
+) -> ActivationBytes:
+    places = shape.batch * shape.frames * shape.height * shape.width
+    small = places <= SMALL_PLACES and max(config.block_out_channels) <= SMALL_CHANNELS
+    with nullcontext() if small else FakeTensorMode():
+        network, forward = _without_memory(config, shape, torch.bfloat16 if precision == "bf16" else torch.float32)
+        if small:
+            for parameter in network.parameters():  # memory may hold denormal numbers, which are slow to compute with
+                parameter.detach().zero_()
+        if lora:  # a frozen layer keeps no input; one with an adapter keeps what a trained one does
+            for name, parameter in network.named_parameters():
+                parameter.requires_grad_(re.match(TEMPORAL_ATTENTION, name) is not None)
+        if checkpointing == "none":
+            return count_activations(forward, network.parameters())
+        blocks = blocks_to_recompute(network)
+        with _KeptOutputs() as products:
+            whole = count_activations(forward, network.parameters(), blocks)
+        checkpoint_blocks(network, "full")
+        kept = count_activations(forward, network.parameters()).kept
+        if checkpointing == "selective":  # what it keeps beyond `full` is held outside of autograd's sight
+            largest = max(0, whole.largest_recompute - products.total // len(blocks))
+            return ActivationBytes(kept + products.total, largest, whole.by_module)
+        return replace(whole, kept=kept)
+
+
+class _KeptOutputs(TorchDispatchMode):
+    """Adds up the outputs of the operations that selective checkpointing keeps."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.total = 0
+
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = func(*args, **(kwargs or {}))
+        if func in KEPT:
+            outputs = result if isinstance(result, tuple) else (result,)
+            self.total += sum(t.numel() * t.element_size() for t in outputs if isinstance(t, Tensor))
+        return result
+
+
+def _without_memory(config: UNetConfig, shape: Shape, dtype: torch.dtype) -> tuple[VideoUNet, Callable[[], Tensor]]:
+    """The network, its weights as memory has them, and its pass over zeros; call it where tensors have little data."""
+    default = torch.get_default_dtype()
+    torch.set_default_dtype(dtype)  # fake parameters cannot be converted in place
+    try:
+        with Unfilled():
+            network = VideoUNet(config)
+    finally:
+        torch.set_default_dtype(default)
+    sample = torch.zeros(shape.batch, shape.frames, config.in_channels, shape.height, shape.width, dtype=dtype)
+    context = torch.zeros(shape.batch, shape.tokens, config.cross_attention_dim, dtype=dtype)
+    inputs = (sample, torch.zeros(shape.batch), context, torch.zeros(shape.batch, config.num_vector_ids))
+    return network, partial(network.__call__, *inputs, image_only=shape.frames == 1)
+
+
+@lru_cache
+def network_sizes(config: UNetConfig, images_only: bool = False) -> NetworkSizes:
+    """Count a network without building its weights."""
+    with torch.device("meta"), Unfilled():
+        network = VideoUNet(config)
+    used = {p for name, p in network.named_parameters() if not (images_only and is_temporal(name))}
+    units = network.fsdp_units()
+    largest = max(sum(p.numel() for block in unit for p in block.parameters() if p in used) for unit in units)
+    parameters = sum(p.numel() for p in network.parameters())
+    return NetworkSizes(parameters, sum(p.numel() for p in used), largest, sum(map(len, units)))
+
+
+def estimate_memory(
+    config: UNetConfig,
+    shape: Shape,
+    compute: ComputeConfig,
+    *,
+    ranks: int,
+    trained_share: float = 1.0,
+    ema: bool = True,
+    frozen: int = 0,
+    lora: bool = False,
+) -> MemoryEstimate:
+    """Memory of one rank during a step.
+
+    Args:
+        frozen: bytes of the networks around the trained one.
+        lora: only adapters are trained, and the network's own weights are stored in the compute precision.
+    """
+    sharded = ranks > 1 or compute.precision == "bf16"
+    sizes = network_sizes(config, sharded and shape.frames == 1)
+    states, gathered = weight_memory(sizes, compute, ranks, trained_share=trained_share, ema=ema, lora=lora)
+    counted = _activations(config, shape, compute, lora)
+    return MemoryEstimate(
+        frozen=frozen,
+        states=states,
+        gathered=gathered,
+        activations=counted.kept,
+        recompute=counted.largest_recompute,
+    )

@@ -1,0 +1,83 @@
+"""What a stage asks of its ranks, as numbers: the memory, the arithmetic and the traffic of any layout."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from model.conditioning.latents import KLAutoencoder
+from model.data.buckets import Bucket
+from model.data.buckets import sizes as bucket_sizes
+from model.families.svd.cost import Shape, estimate_memory, network_sizes, step_flops
+from model.families.svd.encode import frozen_parts
+from model.network.key_layouts import is_temporal
+from model.network.unet import UNetConfig
+from model.tasks.video_model import VideoModel
+from model.training.run_file.config import ComputeConfig, StageConfig
+from model.training.step.costs import MemoryEstimate, NetworkSizes, StageCosts
+
+_LORA_SHARE = 0.01  # of the network's parameters
+
+
+def is_trained(stage: StageConfig, name: str) -> bool:
+    """Whether a stage without adapters trains a parameter of the network. One of single images leaves the temporal
+    layers out: their gradients are zero, by which AdamW would do nothing but decay them."""
+    return re.fullmatch(stage.trainable, name) is not None and not (stage.frames == 1 and is_temporal(name))
+
+
+@dataclass(frozen=True)
+class Workload(StageCosts):
+    """A stage with its model. It holds no weights."""
+
+    stage: StageConfig
+    network: UNetConfig
+    sample: Shape
+    trained_share: float
+    frozen_bytes: int
+    has_learned_autoencoder: bool
+    buckets: Sequence[Bucket] = ()
+    """The shapes of its batches, if they are not just that of `sample`, which has the base size."""
+
+    @classmethod
+    def of(cls, stage: StageConfig, model: VideoModel, buckets: Sequence[Bucket] = ()) -> Workload:
+        """Count a stage's parameters. `buckets`: those that have samples; by default, any size may have some."""
+        if stage.aspect_buckets and not buckets:
+            possible = bucket_sizes(stage.height, stage.width, model.size_multiple, by_aspect=True)
+            buckets = [Bucket(stage.frames, height, width) for height, width in possible]
+        factor = model.autoencoder.factor
+        tokens = {"text_to_video": 77, "interpolation": 2}.get(stage.task, 1)
+        sizes = {name: p.numel() for name, p in model.unet.named_parameters()}
+        trained = sum(size for name, size in sizes.items() if is_trained(stage, name))
+        frozen = [p for part in frozen_parts(model, stage) for p in part.parameters()]
+        return cls(
+            stage=stage,
+            network=model.unet.config,
+            sample=Shape(1, stage.frames, stage.height // factor, stage.width // factor, tokens),
+            trained_share=_LORA_SHARE if stage.lora is not None else trained / sum(sizes.values()),
+            frozen_bytes=sum(p.numel() * p.element_size() for p in frozen),
+            has_learned_autoencoder=isinstance(model.autoencoder, KLAutoencoder),
+            buckets=tuple(buckets),
+        )
+
+    @property
+    def sizes(self) -> NetworkSizes:
+        """Single images leave the temporal layers out."""
+        return network_sizes(self.network, self.stage.frames == 1)
+
+    @property
+    def sample_flops(self) -> float:
+        """The operations of one sample's forward and backward pass. Counting them takes seconds, once."""
+        return step_flops(self.network, self.sample, self.trained_share)
+
+    def memory(self, compute: ComputeConfig, ranks: int) -> MemoryEstimate:
+        """Return what one rank needs for the largest bucket."""
+        largest = self.largest_first[0]
+        height = self.sample.height * largest.height // self.stage.height
+        width = self.sample.width * largest.width // self.stage.width
+        shape = replace(self.sample, batch=compute.micro_batch, height=height, width=width)
+        return estimate_memory(
+            self.network, shape, compute, ranks=ranks,
+            trained_share=self.trained_share, ema=self.stage.ema_decay > 0, frozen=self.frozen_bytes,
+            lora=self.stage.lora is not None,
+        )  # fmt: skip
