@@ -9,6 +9,8 @@ import pytest
 _TOGETHER = ("scorers", "cuts", "clips", "training", "commands")  # folders whose files share models, films or shards
 # They take minutes: no process is to wait for them at the end.
 _FIRST = ("ray", "ranks", "dashboard", "test_sequences", *_TOGETHER)
+# These start a cluster of their own. Ray could hand the shared one to their submitted jobs, if that were up.
+_BEFORE_SHARED_RAY = ("test_service_runs_on_ray",)
 
 
 @pytest.hookimpl(trylast=True)
@@ -19,6 +21,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    items.sort(key=lambda item: item.path.stem not in _BEFORE_SHARED_RAY)
     items.sort(key=lambda item: _FIRST.index(_group(item)) if _group(item) in _FIRST else len(_FIRST))
 
 

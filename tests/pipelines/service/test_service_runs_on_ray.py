@@ -1,10 +1,12 @@
 """A training run of the service on a real cluster: it saves when stopped, and outlives Ray's head."""
 
 import json
+import os
 import random
 import time
 from collections.abc import Callable
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import yaml
@@ -14,7 +16,7 @@ from tests.pipelines.service.service_rig import Rig
 from tests.pipelines.service.stepped_service import Service, exported_job
 from tests.pipelines.service.test_service_runs import RUN
 
-pytestmark = pytest.mark.timeout(1500)  # wall seconds on a busy machine
+pytestmark = [pytest.mark.xdist_group("ray"), pytest.mark.timeout(1500)]  # wall seconds on a busy machine
 
 
 def wait_until(rig: Rig, run: str, is_reached: Callable[[], object]) -> None:
@@ -33,7 +35,7 @@ def test_a_run_saves_when_stopped_and_outlives_the_service_and_the_head(tmp_path
     exported_job(Service(tmp_path, FakeRay()))
     changes = ["stages.0.steps=100000", "saving={every: 100000, every_minutes: 0, validate_every: 0}"]
     changes.append("compute={precision: fp32, checkpointing: none}")
-    with Rig(tmp_path, tmp_path / "films") as rig:
+    with mock.patch.dict(os.environ), Rig(tmp_path, tmp_path / "films") as rig:
         rig.client.submit_run(yaml.safe_dump(RUN), changes=changes)
         wait_until(rig, "first", lambda: step_of(rig, "first") >= 3)
         assert rig.state("first") == "running"
