@@ -120,5 +120,5 @@ def _report(name: str, contents: str, problems: list[str], way_out: str) -> bool
     for problem in problems:
         click.echo(f"  {problem}")
     if problems:
-        click.echo(f"  To get them back: {way_out}")
+        click.echo(f"  To repair it: {way_out}")
     return not problems

@@ -90,8 +90,10 @@ def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
     console.print(table)
     console.soft_wrap = True  # a narrow terminal must not part a number from its unit
     console.print()
-    total = f"{count(plan.video_hours)} h of video, {count(plan.cpu_hours)} CPU hours"
+    after_hours = sum(step.cpu_hours for step, _ in plan.after)
+    total = f"{count(plan.video_hours)} h of video, {count(plan.cpu_hours + after_hours)} CPU hours"
     console.print(f"projection: {total}, by the rates of {video_s / 3600:.2f} h of video")
+    console.print(f"CPU hours          {count(plan.cpu_hours)} in the actors, {count(after_hours)} after scoring")
     if on_gpus := [f"{group.name} {count(group.gpu_hours)}" for group in plan.groups if group.gpu_hours]:
         console.print(f"GPU hours          {', '.join(on_gpus)}")
     elif plan.gpus:

@@ -6,6 +6,7 @@ import pyarrow.compute as pc
 from curation.fetch import opt_out
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.tables.files import read_columns, source_of
+from pipelines.catalog.words.formatting import counted
 
 
 def overwritten_by_copies(dataset: Dataset) -> dict[str, int]:
@@ -41,7 +42,7 @@ def opt_out_warnings(dataset: Dataset) -> list[str]:
         return []
     rule = f"{opt_out.COLUMN}: {{not_matches: '*', on_error: keep}}"
     return [
-        f"the C2PA manifests or the servers of {videos} videos opt out of AI training or indexing, as with "
-        f"X-Robots-Tag: noai (see the column {opt_out.COLUMN}). To drop their clips, add the rule `{rule}`; "
+        f"the C2PA manifests or the servers of {counted(videos, 'video')} opt out of AI training or indexing, as "
+        f"with X-Robots-Tag: noai (see the column {opt_out.COLUMN}). To drop their clips, add the rule `{rule}`; "
         "--set input.opt_out=skip leaves out further ones"
     ]

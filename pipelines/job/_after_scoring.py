@@ -87,3 +87,12 @@ def steps(
     }
     found = [Step(name, seconds / 3600) for name, seconds in in_tasks.items() if seconds]
     return found + [Step(name, seconds / 3600, on_driver=True) for name, seconds in on_driver.items() if seconds]
+
+
+def with_measured_shards(estimated: list[Step], cpu_hours: float) -> list[Step]:
+    """Raise `cropping` to what the sample's shards have cost. A lower cost may be that of a job without a crop."""
+    packing_hours = sum(step.cpu_hours for step in estimated if step.name == "shards")
+    return [
+        Step(step.name, max(step.cpu_hours, cpu_hours - packing_hours)) if step.name == "cropping" else step
+        for step in estimated
+    ]

@@ -25,13 +25,14 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.catalog.rows.corrected_rows import corrected_clips
 from pipelines.errors import Refused
-from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, partitions_for, steps
+from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, partitions_for, steps, with_measured_shards
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.resources import nodes as cluster
 from pipelines.job.resources.admission import admit
 from pipelines.job.resources.allocate import allocate
 from pipelines.job.resources.demands import STAGES, Demand, demands_of, footprint_of
 from pipelines.job.resources.share import Share
+from pipelines.report.cpu_time import read_cpu_time
 from pipelines.report.disk_use import DiskUse, bytes_in, disk_use
 from pipelines.report.usage import Usage, read_usage
 from pipelines.spec import Spec
@@ -62,6 +63,7 @@ class Rates:
         disk: bytes of all stored clips and of the tables, and of all exports.
         shard_bytes: by decision, the bytes of the shards that the dataset has.
         decision: the one that was given.
+        shards_s: the CPU time in which its jobs wrote their shards.
 
     With a decision, clips, kept and clip_bytes are of the clips that it keeps.
     """
@@ -80,6 +82,7 @@ class Rates:
     disk: DiskUse = field(default_factory=DiskUse)
     shard_bytes: dict[str, float] = field(default_factory=dict)
     decision: str | None = None
+    shards_s: float = 0.0
 
 
 @dataclass(frozen=True)
@@ -221,6 +224,7 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
         disk=disk.times(1 / video_s),
         shard_bytes={name: bytes_in(storage, [f"shards/{name}"]) / video_s for name in storage.folders("shards")},
         decision=decision,
+        shards_s=read_cpu_time(storage).shards_s / video_s,
     )
 
 
@@ -279,6 +283,7 @@ def make_plan(
     cpu_hours = sum(sum(stages.values()) for stages in hours_of.values())
     amounts = rates.sources, rates.all_clips, rates.clips, rates.small_bytes, rates.clip_bytes, rates.cropped_pixels
     after = steps(spec, *(3600 * video_hours * amount for amount in amounts))
+    after = with_measured_shards(after, video_hours * rates.shards_s)
     gpu_hours = {name: video_hours * rates.gpu_s[name] for name in stages_of if name in rates.gpu_s}
     if gpu_hours and not node.gpus:
         raise PlanError(f"{', '.join(gpu_hours)} ran on GPUs in the measured dataset; give --node-gpus")

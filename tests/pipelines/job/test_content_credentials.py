@@ -141,7 +141,7 @@ def test_a_job_stores_and_counts_declarations_and_the_manuals_rule_drops_generat
         dataset = curate(job(folder, out, scores={"text": "off", "motion": "off"}), show=shown.append)
     stored = {row["c2pa_source_type"]: row["source_uri"] for row in dataset.clips().to_pylist()}
     assert stored == {name: str(folder / f"{name}.mp4") for name in videos}
-    assert any("1 videos opt out" in each for each in shown[-1].warnings)
+    assert any("1 video opt out" in each for each in shown[-1].warnings)
     assert f"| {GENERATED} | 1 | 1 |" in (out / "shards/default/README.md").read_text()
     assert f'"c2pa_source_type":"{GENERATED}"'.encode() in next(out.glob("shards/default/*.tar")).read_bytes()
     assert f"1 {GENERATED}; 1 unreadable." in next(out.rglob("*.html")).read_text()

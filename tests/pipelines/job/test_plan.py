@@ -14,6 +14,7 @@ from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.job._after_scoring import steps
 from pipelines.job.plan import Node, PlanError, make_plan, measured
+from pipelines.report.cpu_time import CpuTime, add_cpu_time
 from pipelines.report.usage import StageUsage, Totals, Usage, add_usage
 from pipelines.spec import parse_spec
 
@@ -72,6 +73,9 @@ def test_the_steps_after_scoring_are_counted_and_the_drivers_do_not_shrink_with_
     assert many.total_hours == pytest.approx(many.balanced_hours + sum(hours for _, hours in many.after))
     plain = make_plan(spec(), rates, 1e4, Node())
     assert {step.name for step, _ in few.after} - {step.name for step, _ in plain.after} == {"cropping"}
+    add_cpu_time(sample.storage, CpuTime(shards_s=50.0))
+    slow = make_plan(cropping, measured(sample), 1e4, Node(), nodes=1)
+    assert sum(step.cpu_hours for step, _ in slow.after if step.name in ("shards", "cropping")) == pytest.approx(5000)
     huge = make_plan(spec(), rates, 1e4, Node(), nodes=10**6)
     assert huge.total_hours > huge.driver_hours > huge.balanced_hours
 
@@ -150,7 +154,8 @@ def test_the_command_plans_the_papers_corpus(sample: Dataset, tmp_path: Path) ->
     result = CliRunner().invoke(main, [*arguments, "--years", "212", "--within", "30", "--price", "1"])
     assert result.exit_code == 0, result.output
     text = result.output.replace("\u202f", "")
-    assert "1858392 h of video, 929196 CPU hours" in text
+    assert "1858392 h of video, 932776 CPU hours" in text
+    assert "929196 in the actors, 3580 after scoring" in text
     assert "nodes; text is the bottleneck" in text
     assert "partitions         7 at once" in text
     assert re.search(r"in all             29\.\d days, costs", text)

@@ -239,7 +239,7 @@ def test_a_job_counts_opt_outs_and_one_setting_leaves_them_out(videos, tmp_path)
         listed.write_text(f"{server.url}/000.mp4\n{server.url}/001.mp4\n")
         curate(job(listed, tmp_path / "all", **CHEAP), show=shown.append)
         skipped = curate(job(listed, tmp_path / "some", input={"uris": [str(listed)], "opt_out": "skip"}, **CHEAP))
-    (warning,) = (each for each in shown[-1].warnings if "servers of 1 videos opt out" in each)
+    (warning,) = (each for each in shown[-1].warnings if "servers of 1 video opt out" in each)
     (tmp_path / "rules.yaml").write_text(warning.split("`")[1])
     kept = clipmill.open(tmp_path / "all").filter(tmp_path / "rules.yaml")
     assert [clip.source_uri for clip in kept] == [f"{server.url}/000.mp4"]
