@@ -68,7 +68,7 @@ def test_every_page_of_the_service_stays_below_the_public_url(served: Proxied, b
         assert links_outside(page, served.url) == []
         for path in ("/train", "/r/trained", *(f"/d/corpus{each}" for each in PAGES)):
             page.goto(served.url + path)
-            page.get_by_role("link", name="Jobs").wait_for()
+            page.get_by_role("link", name="Jobs").first.wait_for()
             assert links_outside(page, served.url) == [], path
         assert failed == []
         page.get_by_role("link", name="Jobs").click()
