@@ -71,7 +71,7 @@ def test_every_page_of_the_service_stays_below_the_public_url(served: Proxied, b
             page.get_by_role("link", name="Jobs").first.wait_for()
             assert links_outside(page, served.url) == [], path
         assert failed == []
-        page.get_by_role("link", name="Jobs").click()
+        page.get_by_role("link", name="Jobs").first.click()
         (cookie,) = page.context.cookies()
         assert (cookie["path"], cookie["secure"]) == ("/clipmill", True)
         page.get_by_role("button", name="Log out").click()

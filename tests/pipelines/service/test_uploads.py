@@ -2,7 +2,8 @@
 
 import asyncio
 import uuid
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Coroutine
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -38,6 +39,12 @@ def put(service: Service, name: str, data: Any, job: str = "phone") -> Any:
 
 def check(service: Service, sizes: dict[str, int], job: str = "phone") -> Any:
     return service.http.post(f"/api/jobs/{job}/uploads/check", json={"sizes": sizes})
+
+
+def run_apart(work: Coroutine[Any, Any, None]) -> None:
+    """Run it in another thread: after a test with a browser, Playwright's event loop runs in this one."""
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(asyncio.run, work).result()
 
 
 def files_of(service: Service) -> set[Path]:
@@ -127,7 +134,7 @@ def test_a_part_of_a_file_is_never_an_input(service: Service) -> None:
         assert [path.name for path in folder.iterdir()] == ["whole.mp4"]
 
     with pytest.raises(JobError, match="did not arrive with its"):
-        asyncio.run(Uploads(service.jobs).receive("phone", "a.mp4", len(RED), half()))
+        run_apart(Uploads(service.jobs).receive("phone", "a.mp4", len(RED), half()))
     refused(put(service, "a.mp4", iter([RED])), 411, "Content-Length")
     assert files_of(service) == before
 
@@ -148,7 +155,7 @@ def test_the_limit_counts_all_jobs_of_an_owner_and_what_is_arriving(service: Ser
             uploads.check("phone", {"b.mp4": 600})
         yield bytes(600)
 
-    asyncio.run(uploads.receive("phone", "a.mp4", 600, slowly()))
+    run_apart(uploads.receive("phone", "a.mp4", 600, slowly()))
     assert put(service, "b.mp4", bytes(400)).status_code == 204
     service.jobs.upload_limit = 0
     refused(put(service, "c.mp4", bytes(1)), 403, "takes no uploads")
@@ -172,7 +179,7 @@ def test_uploads_go_into_an_object_store_too() -> None:
     async def whole() -> AsyncIterator[bytes]:
         yield RED
 
-    asyncio.run(Uploads(jobs).receive("phone", "trip/a.mp4", len(RED), whole()))
+    run_apart(Uploads(jobs).receive("phone", "trip/a.mp4", len(RED), whole()))
     jobs.add("phone", [], uploads=True)
     spec, storage = jobs.spec("phone"), jobs.storage("phone")
     (found,) = find_sources(spec.input.uris, exclude=spec.output)
