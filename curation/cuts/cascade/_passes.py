@@ -49,8 +49,7 @@ class Content:
         self._rate_fps = rate_fps
         self._followed = {lag: _followed(tracks, lag) for lag in LAGS}
         self._lost = {lag: _lost(tracks, lag) for lag in LAGS}
-        self._in_view, self._motion = tracks.in_view, tracks.motion
-        self._correlations = {lag: tracks.followed[lag].correlation for lag in LAGS}
+        self._in_view, self._motion, self._blocks = tracks.in_view, tracks.motion, tracks.followed
         self._thumbs, self._is_grey = thumbs, is_grey(thumbs)
 
     def weigh(self, candidate: Transition) -> Transition:
@@ -73,7 +72,7 @@ class Content:
             return False
         lag = min(lag for lag in LAGS if lag >= length + 2)
         across = slice(candidate.start, candidate.end + 2)
-        keeps_blocks = np.median(self._correlations[lag][across], axis=1).min() > _SAME_BLOCKS
+        keeps_blocks = np.median(self._blocks[lag].correlation[across], axis=1).min() > _SAME_BLOCKS
         is_followed = self._followed[lag][across].min() > _FOLLOWED  # the blocks that stay may all be graphics
         before, after = luma(self._thumbs.take([candidate.start - 2, candidate.end + 1], axis=0, mode="clip"))
         change = after.astype(np.float32) - before

@@ -5,6 +5,7 @@ by block, and every block counts the same whatever its contrast, so bright graph
 """
 
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import pairwise
 
 import cv2
@@ -43,7 +44,7 @@ class Comparison:
         """0 for the same detail or none, and up to 1 for unrelated detail."""
         return np.asarray(np.minimum(self.distance / (self.energy + self.earlier_energy + 2 * NOISE), 1))
 
-    @property
+    @cached_property
     def correlation(self) -> np.ndarray:
         """1 for the same detail in any light, and about 0 for unrelated detail or none."""
         return np.asarray(self.product / np.sqrt((self.energy + NOISE) * (self.earlier_energy + NOISE)))

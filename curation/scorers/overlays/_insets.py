@@ -5,6 +5,7 @@ The constants were chosen on insets that were composed on the tuning part of tes
 """
 
 import itertools
+from collections.abc import Iterable
 
 import cv2
 import numpy as np
@@ -25,7 +26,8 @@ _SUSPECTED_SQUARE = 0.5  # where the network leans towards an inset too
 _CHANCE = 0.7  # of the mean of all circles is taken off, since in a static texture some circle has seams all around
 _BEYOND_PX = 16  # an inset's sides end at its corner, and those of shelves and tiles go on
 _CHANGE_LEVELS, _CHANGED = 20, 0.1  # at least this fraction of an inset changes by so much
-_SIDE_PX, _WHOLE_SIDE = 48, 0.75  # the insets of the network's training list have sides with at least 0.85
+_SHORTEST_SIDE_PX, _ASIDE_PX = 32, 20  # the second is how far the network may misplace a side
+_WHOLE_SIDE = 0.48  # of a side; 61 of 62 composed insets have more, and screens in a scene up to 0.41
 _DIVIDER = 0.6  # of a row or column; their split screens have at least 0.74
 _ANGLES = np.linspace(0, 2 * np.pi, 48, endpoint=False)  # times `_FRAMES`, they fit into a byte
 
@@ -45,17 +47,28 @@ def corner_inset(frames: Luma, picture: Box, *, is_suspected: bool = False) -> B
     return None
 
 
-def has_straight_outline(frames: Luma) -> bool:
-    """Return whether the frames have the level and upright sides of a window, or the line of a split screen.
+def has_straight_outline(frames: Luma, marked: Iterable[Box]) -> bool:
+    """Return whether the frames have the line of a split screen, or a window's sides around a `marked` box.
 
-    A screen in the scene is tilted or in perspective, or moves with the camera.
+    A screen in the scene is tilted or in perspective, or moves with the camera. Doors and tables have straight edges
+    too, but not where the network suspects the inset.
     """
     frames = evenly(frames, _FRAMES)
-    both = _exact_edges(frames), _exact_edges(frames.mT)
-    if any(edges.mean(axis=1).max(initial=0) > _DIVIDER for edges in both):
+    level, upright = _exact_edges(frames), _exact_edges(frames.mT)
+    if any(edges.mean(axis=1).max(initial=0) > _DIVIDER for edges in (level, upright)):
         return True
-    sides = (cv2.blur(edges, (_SIDE_PX, 1), borderType=cv2.BORDER_CONSTANT) for edges in both if edges.size)
-    return all(side.max() > _WHOLE_SIDE for side in sides)
+    return any(
+        _has_side(level, box) and _has_side(upright, Box(box.top, box.left, box.bottom, box.right))
+        for box in marked
+        if min(box.width, box.height) >= _SHORTEST_SIDE_PX
+    )
+
+
+def _has_side(edges: NDArray[np.float32], box: Box) -> bool:
+    """Return whether an edge runs along most of the top or the bottom of a box."""
+    rows = edges[:, box.left : box.right].mean(axis=1)
+    near = (rows[max(0, row - _ASIDE_PX) : row + _ASIDE_PX] for row in (box.top, box.bottom))
+    return any(each.max(initial=0) > _WHOLE_SIDE for each in near)
 
 
 def _exact_edges(frames: Luma) -> NDArray[np.float32]:

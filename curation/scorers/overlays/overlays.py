@@ -19,7 +19,7 @@ from curation.scorers.overlays._insets import corner_inset, has_straight_outline
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._phone import CONTROLS, floating_button, home_bar
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
-from curation.scorers.overlays._regions import Region, find_regions
+from curation.scorers.overlays._regions import Region, find_regions, patches
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Overlay, Timeline, best_repair
 from curation.scorers.overlays._scene_motion import SceneMotion
 from curation.scorers.overlays._searched import AllFrames, searched_frames
@@ -32,6 +32,7 @@ from curation.scorers.text.text_area import PPOCRTextArea
 _TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
 _MATCHED = 0.99  # the probability of what its own test has found, such as an agency's mark or a logo on black
 _SUSPECTED_INSET = 0.5
+_MARKED_INSET = 0.35  # the mean of the network's masks
 _STOPPING_S = 2.0  # in which a person opens the menus that stop a screen recording
 _CHECKED_FRAMES, FACE_FRAMES = 3, 4
 _MARGIN_PX = 3
@@ -140,7 +141,7 @@ class OverlaySearch:
             face for at in places for face in self._faces(frames[at], picture, _certain(found, timeline.numbers[at]))
         ]
         subject = subject_weights(frames, picture, _certain(found)) if may_crop else np.ones((0, 0), np.float32)
-        inset = None
+        inset, marked = None, _marked(seen, picture)
         # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
         for _ in range(_CROPS):
             repair = best_repair(picture, found, timeline, lambda boxes: best_rectangle(picture, boxes, faces, subject))
@@ -151,6 +152,7 @@ class OverlaySearch:
             numbers = evenly(np.arange(is_kept.sum()), _CHECKED_FRAMES).tolist()
             checked, regions = self.look(frames[is_kept], shared, repair.rectangle, numbers)
             inset = _kinds(checked.kinds)["inset"]  # the crop may have removed it
+            marked = _marked(checked, repair.rectangle)
             regions = [each for each in regions if each.box.area < _LARGEST_AGAIN * repair.rectangle.area]
             if motion:
                 regions = motion.without_scenery(regions, np.flatnonzero(is_kept)[numbers])
@@ -161,7 +163,8 @@ class OverlaySearch:
         kinds = _kinds(seen.kinds[is_kept] if is_kept.any() else seen.kinds)
         kinds["inset"] = kinds["inset"] if inset is None else inset
         shown = picture.of(frames[is_kept] if is_kept.any() else frames)
-        if kinds["inset"] > _SUSPECTED_INSET and not in_corner and not has_straight_outline(shown):
+        marked = [box.moved(-picture.left, -picture.top) for box in marked]
+        if kinds["inset"] > _SUSPECTED_INSET and not in_corner and not has_straight_outline(shown, marked):
             kinds["inset"] = _SUSPECTED_INSET
         if is_on_black(shown):
             kinds["title_card"] = max(kinds["title_card"], _MATCHED)
@@ -224,6 +227,11 @@ def is_on_black(frames: Luma) -> bool:
 def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Box]) -> list[Face]:
     """Leave out the faces that are part of a logo or a sticker."""
     return [Face(box, p) for box, p in faces if all(box.within(each).area < 0.8 * box.area for each in overlays)]
+
+
+def _marked(seen: Prediction, part: Box) -> list[Box]:
+    """Return where the network suspects an inset in the part of the frames that it has seen."""
+    return [box for box, _ in patches(seen.overlay, seen.overlay.mean(axis=0) / _MARKED_INSET, part)]
 
 
 def _overlay(region: Region, picture: Box, during: tuple[range, ...]) -> Overlay:

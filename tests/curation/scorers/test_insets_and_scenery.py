@@ -114,11 +114,28 @@ def test_only_text_that_moves_with_its_surroundings_is_scenery(scene_px, text_px
 
 
 def test_a_tilted_screen_lacks_the_outline_of_an_inset_or_a_split_screen():
-    window = with_inset(Box(200, 80, 340, 170), is_round=False)
-    assert has_straight_outline(window)
-    assert has_straight_outline(with_inset(Box(0, 0, 256, 288), is_round=False))
+    box = Box(200, 80, 340, 170)
+    window = with_inset(box, is_round=False)
+    assert has_straight_outline(window, [box.grown(8, 8)])
+    assert not has_straight_outline(window, [Box(20, 190, 160, 280)])  # a door's edges are no outline of a screen
+    assert has_straight_outline(with_inset(Box(0, 0, 256, 288), is_round=False), [])
     tilt = cv2.getRotationMatrix2D((256, 144), 6, 1.2)
-    assert not has_straight_outline(np.stack([cv2.warpAffine(frame, tilt, (512, 288)) for frame in window]))
+    assert not has_straight_outline(np.stack([cv2.warpAffine(frame, tilt, (512, 288)) for frame in window]), [box])
+
+
+@pytest.mark.parametrize("kind", ["a sign", "a title", "a blinking title"])
+def test_only_text_that_something_passes_in_front_of_is_scenery(kind):
+    frames = luma(*SHOTS[0])[:1].repeat(7, axis=0) // 2
+    passer_by = 130 + luma(*SHOTS[1])[0, :, :64] // 4
+    for number, frame in enumerate(frames):
+        if kind == "a sign":
+            write(frame[None], "OPEN DAILY", 200, 150)
+        frame[:, 10 + 70 * number : 74 + 70 * number] = passer_by
+        if kind == "a title" or (kind == "a blinking title" and number != 3):
+            write(frame[None], "OPEN DAILY", 200, 150)
+    motion = SceneMotion(frames, np.arange(7), frames[:, ::4, ::4].copy())
+    doubtful = Region(Box(196, 132, 312, 156), {"text": 1}, np.ones(7, bool), clearest=0)
+    assert len(motion.without_scenery([doubtful], np.arange(7))) == (0 if kind == "a sign" else 1)
 
 
 @pytest.mark.parametrize(("radius", "is_mark"), [(25, True), (90, False)])
