@@ -104,6 +104,12 @@ class Survey:
         for uri, size in self._rows("SELECT uri, size FROM pending ORDER BY uri"):
             yield _text(uri), size
 
+    def fraction_named(self, pattern: str) -> float:
+        """Return the fraction of the pending bytes whose uri matches a regular expression."""
+        matches = f"regexp_matches(uri::VARCHAR, '{pattern}')"
+        (size,) = self._row(f"SELECT coalesce(sum(size), 0)::BIGINT FROM pending WHERE {matches}")
+        return float(size / self.size) if self.size else 0.0
+
     def pending_sources(self) -> Iterator[Pending]:
         """The sources of `todo`, with all that is known of them."""
         given = self.parts.of_pending()

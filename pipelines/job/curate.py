@@ -37,7 +37,7 @@ from pipelines.job.preflight import (
     open_output,
     traceless,
 )
-from pipelines.job.space import SpaceWatch, check_space, expected_growth
+from pipelines.job.space import ENCODED_FILES, SpaceWatch, check_space, expected_growth
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job
 from pipelines.job.steps import Show as Show
@@ -120,7 +120,8 @@ def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, a
                 work = pending_work(spec, named, dataset, show)
         except NoRoom as error:
             raise Refused(str(error)) from None
-        named.remarks += check_space(dataset.storage, work.pending, work.size, expected_growth(spec))
+        growth = expected_growth(spec, work.fraction_named(ENCODED_FILES))
+        named.remarks += check_space(dataset.storage, work.pending, work.size, growth)
         earlier = work.sources - work.pending
         progress = Progress(sources=work.sources, sources_done=earlier, earlier=earlier, later=work.pending)
         progress.bytes, progress.clips, progress.failed = work.size, work.clips, work.failed

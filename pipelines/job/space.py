@@ -10,6 +10,9 @@ from pipelines.spec import Spec
 
 _SPARE_BYTES = 64 * 2**20
 _CLIP_BYTES = {"keyframe": 1.0, "smart": 1.5, "exact": 3.0}  # for a byte of web video in H.264
+_ENCODED_BYTES = 5.0  # for a byte in a codec that is not copied; two videos in VP8 took 2.3 and 5.1
+ENCODED_FILES = r"(?i)\.(webm|og[gmv]|flv|wmv|asf|rm|rmvb|3gp)($|\?)"
+"""The names of files that often hold such a codec at a low bit rate. No video is opened before the job."""
 _EVERY_S = 5.0
 _LEAST_DONE = 0.02  # of the sources' bytes, before their rate counts
 
@@ -29,9 +32,14 @@ def check_space(storage: Storage, sources: int, size: int, growth: float = 1.0) 
     return [f"{storage.root}: little space: {need}"] if free < expected else []
 
 
-def expected_growth(spec: Spec) -> float:
-    """Return the bytes of clips and shards for a byte of the sources, if all footage is kept."""
-    return _CLIP_BYTES[spec.clips.mode] * (2 if _writes_shards(spec) else 1)
+def expected_growth(spec: Spec, encoded: float = 0.0) -> float:
+    """Return the bytes of clips and shards for a byte of the sources, if all footage is kept.
+
+    Args:
+        encoded: the fraction of the sources' bytes that is in `ENCODED_FILES`.
+    """
+    clip_bytes = encoded * _ENCODED_BYTES + (1 - encoded) * _CLIP_BYTES[spec.clips.mode]
+    return clip_bytes * (2 if _writes_shards(spec) else 1)
 
 
 class SpaceWatch:

@@ -44,6 +44,15 @@ def test_the_check_of_space_counts_clips_and_shards(tmp_path: Path, monkeypatch:
         space.check_space(storage, 1, 10 * GB, growth)
 
 
+@pytest.mark.parametrize(("name", "needed"), [("a.mp4", "0.37 GB"), ("a.WebM", "1.07 GB")])
+def test_a_job_expects_more_bytes_of_a_format_that_it_encodes(name, needed, tmp_path, monkeypatch):
+    monkeypatch.setattr(space, "_free_bytes", lambda _: 0)
+    with (tmp_path / name).open("wb") as video:
+        video.truncate(GB // 10)
+    with pytest.raises(Refused, match=f"may need {needed}"):
+        curate(job(tmp_path / name, tmp_path / "out"))
+
+
 def test_a_rate_that_will_fill_the_disk_is_warned_of_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     free_gb = iter([10, 9.8, 8, 7])
     monkeypatch.setattr(space, "_free_bytes", lambda _: next(free_gb) * GB)
