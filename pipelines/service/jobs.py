@@ -2,9 +2,8 @@
 
 A training run is such a job too: its directory is the run's output, and Ray runs `clipmill train --ray` for it.
 
-What a job is doing follows from its record (`service.json`) and from what Ray says of its last attempt. Neither is kept
-anywhere else, so a service that is killed and started again shows the same jobs and goes on with them. A job whose
-driver died (a kill, a lost node, a lost cluster) is started again; one that ended by itself is not.
+This module has what changes a job, and `_job_list` what is known of one. A job whose driver died (a kill, a lost node,
+a lost cluster) is started again; one that ended by itself is not.
 """
 
 import logging
@@ -12,13 +11,8 @@ import secrets
 import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from itertools import count
 from typing import Any
 
-from curation.data_files import read_yaml
-from curation.dataset.storage import Storage
-from curation.dataset.store_cache import afresh
 from curation.fetch.input_policy import InputPolicy
 from curation.fetch.store_urls import distinct
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -27,22 +21,20 @@ from pipelines.inputs.sources import is_there
 from pipelines.inputs.uploads import FOLDER as UPLOADS
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
-from pipelines.job.status.live import LiveJob, read_live
 from pipelines.service._admission import Needs, check_inputs, check_models, check_scorers, job_name, least_needs_of
-from pipelines.service._logs import LOG, headline, log_so_far
+from pipelines.service._job_list import Job, JobList
+from pipelines.service._logs import LOG
 from pipelines.service._scheduler import Scheduler
 from pipelines.service._store import JobError, JobStore
-from pipelines.service.holders import Holder, check_confirmed, check_may_replace_model, holders_of, readers_of
+from pipelines.service.holders import check_confirmed, check_may_replace_model
 from pipelines.service.record import (
     ENDED,
     RUN_FILE,
     UPLOAD_LIMIT,
     Record,
-    State,
     now,
 )
 from pipelines.service.runs import CheckedRun, RunOrder, check_run, read_run_file, replaces_a_model, resumed_order
-from pipelines.service.tally import Tally
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import Scoring, named_scorers, resolve
 from pipelines.spec.presets import with_own_preset
@@ -50,23 +42,11 @@ from pipelines.spec.presets import with_own_preset
 __all__ = ["LOG", "Job", "JobError", "Jobs"]
 
 _TICK_S = 1.0
-_LONGEST_STEM = 90  # of a name, which leaves room for a number
 
 log = logging.getLogger("clipmill.service")
 
 
-@dataclass(frozen=True)
-class Job:
-    """A job as others see it."""
-
-    record: Record
-    state: State
-    output: str
-    place: int | None  # in the queue, from 1
-    waits_for: str | None = None  # why it is still in the queue, or why a run has no workers yet
-
-
-class Jobs:
+class Jobs(JobList):
     """All jobs of a service. Every method may be called from any thread."""
 
     def __init__(
@@ -89,48 +69,10 @@ class Jobs:
             scorers: the `module:name` that jobs may name, besides those that installed packages offer.
             upload_limit: the bytes that may be uploaded to all jobs of one owner.
         """
-        self._store = JobStore(root)
-        self._scheduler = Scheduler(self._store, ray, policy, limit, installed, scorers)
-        self.root, self.tallies, self.policy = self._store.root, self._store.tallies, policy
-        self._ray, self._scorers, self.upload_limit = ray, scorers, upload_limit
+        store = JobStore(root)
+        super().__init__(store, Scheduler(store, ray, policy, limit, installed, scorers), ray)
+        self.policy, self._scorers, self.upload_limit = policy, scorers, upload_limit
         self._wake, self._over = threading.Event(), threading.Event()
-
-    def list(self) -> list[Job]:
-        """All jobs, the one submitted last first."""
-        with self._store.lock:
-            ordered = sorted(self._store.records.values(), key=lambda each: (each.submitted, each.id), reverse=True)
-            return [self._job(record) for record in ordered]
-
-    def get(self, job: str) -> Job:
-        """One job. Raises JobError(404)."""
-        with self._store.lock:
-            record = self._store.records.get(job)
-            if record is None:
-                raise JobError(404, f"no job is called {job!r}")
-            return self._job(record)
-
-    def owner(self, job: str) -> str:
-        """Who submitted a job. It waits for no lock, so the event loop may ask. Raises JobError(404)."""
-        record = self._store.records.get(job)
-        if record is None:
-            raise JobError(404, f"no job is called {job!r}")
-        return record.owner
-
-    def spec(self, job: str) -> Spec:
-        """The resolved spec of a job. Raises JobError."""
-        self.check_has_dataset(job)
-        return self._store.spec(job)
-
-    def settings(self, job: str) -> dict[str, Any]:
-        """A job's spec or a run's run file, with every default written out. Raises JobError."""
-        if self.get(job).record.kind == "run":
-            return dict(read_yaml(self._store.run_file(job)))
-        return self.spec(job).model_dump(mode="json")
-
-    def check_has_dataset(self, job: str) -> None:
-        """Raises JobError: 404 no such job, 409 a training run."""
-        if self.get(job).record.kind == "run":
-            raise JobError(409, f"{job} is a training run, and this works only for a job with a dataset")
 
     def check_takes_uploads(self, job: str) -> Record:
         """Raises JobError: 404 no such job, 409 a run or a job that may be reading its inputs, 403 uploads are off."""
@@ -211,17 +153,6 @@ class Jobs:
             log.info("run %s submitted by %s", run.name, owner)
             self._wake.set()
             return self._job(record)
-
-    def free_name(self, wanted: str) -> str:
-        """Return this name, with a number if it is taken."""
-        stem = wanted[:_LONGEST_STEM]
-        names = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
-        return next(name for name in names if not self.root.exists(name))
-
-    @property
-    def paused_by(self) -> str | None:
-        """Who has paused the queue; None while it moves."""
-        return self._store.paused_by
 
     def pause(self, by: str) -> None:
         """Start nothing until `unpause`, also after a restart of the service. What runs is not disturbed."""
@@ -381,14 +312,6 @@ class Jobs:
             raise JobError(409, f"{job} has not ended ({found.state}); there is nothing to {what}")
         return found.record
 
-    def holders(self, job: str) -> Sequence[Holder]:
-        """Who still needs a job's dataset. Raises JobError(404)."""
-        self.get(job)
-        with afresh():
-            holders = holders_of(self.storage(job))
-        with self._store.lock:
-            return [*holders, *readers_of(job, self._store.records.values(), holders, self.root)]
-
     def delete(self, job: str, despite: Collection[str] = (), by: str = "the operator") -> None:
         """Delete an ended job and its dataset.
 
@@ -413,31 +336,6 @@ class Jobs:
             self._scheduler.not_before.pop(job, None)
         with suppress(RayUnreachable, UnknownRayJob):
             self._ray.forget(now_.record.ray_id)
-
-    def progress(self, job: str) -> tuple[LiveJob | None, Tally]:
-        """What a job last said of itself, be it running or not, and what its dataset holds. Raises JobError."""
-        self.get(job)
-        return read_live(self.storage(job)), self._store.tally(job)
-
-    def logs(self, job: str) -> str:
-        """What a job has printed, all attempts. Raises JobError."""
-        found = self.get(job).record
-        saved = log_so_far(self.storage(job), found)
-        if found.launched and not found.ended:
-            with suppress(UnknownRayJob):
-                try:
-                    return saved + headline(found) + self._ray.logs(found.ray_id)
-                except RayUnreachable as error:
-                    raise JobError(503, str(error)) from None
-        return saved
-
-    @property
-    def ray(self) -> RayJobs:
-        return self._ray
-
-    def storage(self, job: str) -> Storage:
-        """The dataset directory of a job."""
-        return self._store.storage(job)
 
     def keep_going(self) -> Callable[[], None]:
         """Start the thread. Returns what ends it; the jobs go on without it."""
@@ -464,25 +362,6 @@ class Jobs:
     def tick(self) -> None:
         """Ask Ray once, take note of what has ended, and start what may start."""
         self._scheduler.tick()
-
-    def _job(self, record: Record) -> Job:
-        place = waits_for = None
-        state: State
-        if record.ended is not None:
-            state = record.ended
-        elif record.wanted == "stop":
-            state = "stopping"
-        elif record.wanted == "upload":
-            state, waits_for = "uploading", "waits for its videos"
-        elif not record.launched:
-            state = "queued"
-            waiting = self._store.unfinished(launched=False)
-            place = 1 + sorted(waiting, key=lambda each: (each.submitted, each.id)).index(record)
-            waits_for = self._scheduler.why_waiting(record)
-        else:
-            state = "starting" if self._scheduler.is_starting(record) else "running"
-            waits_for = self._scheduler.why_waiting(record)
-        return Job(record, state, self.root.url(record.id), place, waits_for)
 
     def _check_free(self, name: str) -> None:
         with self._store.lock:
