@@ -24,9 +24,9 @@ COMPATIBILITY = "_released"
 """The layers of `pipelines`, from the bottom. So the core imports no feature."""
 FOLDERS = {
     "curation": (
-        "version moved mounts _cgroups machine own_packages ray_usage gpu url_secrets addresses errors data_files "
-        "stored_records scratch weights fetch video cuts clips scoring scorers dataset decisions source stored_clip "
-        "cluster runs"
+        "version moved mounts _cgroups machine own_packages ray_usage gpu url_secrets advice addresses errors "
+        "data_files stored_records scratch weights fetch video cuts clips scoring scorers dataset decisions "
+        "source stored_clip cluster runs"
     ),
     # The other actors come after these.
     "workers": "garbage threads cpu_clock watchdog wire _blocks child node_check ledger tasks rendering _isolated "
@@ -69,6 +69,7 @@ TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models",
 TABLES |= {"model.training.family"}
 """Tables of old names, models, families, commands, checks and hooks. Their entries may be anywhere."""
 PROGRAMS = {"pipelines.commands.main", "model.commands.trial", "model.commands.for_service"}
+PROGRAMS |= {"model.commands.sample_pair"}
 """Modules that are named to be run with `python -m`, in a process of their own."""
 UNDECLARED = {
     "fastapi": "nicegui is built on it",

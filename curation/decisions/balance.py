@@ -19,6 +19,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.advice import Advised
 from curation.decisions.by_part import ClipSet, Scores, most_first, reusable, value_counts
 from curation.decisions.clip_ids import clip_numbers
 from curation.decisions.large_integers import rounding_errors
@@ -53,10 +54,8 @@ def resolved(scores: Scores, balance: Balance) -> dict[str, Any]:
         _check_values(scores, balance.by, balance)
     if balance.content and scores.ungated:
         if not (embedded := _embedded(scores)[1]):
-            raise RulesError(
-                f"rules.{BALANCE}.content: no clip has an embedding; add them with "
-                "`clipmill score DATASET --set models.profile=offline`"
-            )
+            advice = "; add them with `clipmill score DATASET --set models.profile=offline`"
+            raise RulesError(Advised(f"rules.{BALANCE}.content: no clip has an embedding", advice, "embed"))
         found["clusters"] = min(embedded, balance.clusters or min(_DEFAULT_MOST, math.ceil(math.sqrt(embedded / 2))))
     return found
 

@@ -21,6 +21,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.advice import Advised
 from curation.dataset import schema
 from curation.dataset.numbers import EXACT_FLOATS
 from curation.decisions import balance as _balance
@@ -55,6 +56,7 @@ from curation.moved import former
 
 __getattr__ = former(__name__, "curation.decisions._released")
 
+_RUN_SCORE = "; run `clipmill score DATASET`"
 TABLE: pa.Schema = pa.schema(
     [
         pa.field("clip_id", pa.string(), metadata={"doc": "as in clips/"}),
@@ -89,12 +91,12 @@ def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None
         score = judged_score(scores, rule.score, rules.crop)
         measured = scores.measured[score.name]
         if rule.score == COPIES and scores.ungated and not was_compared(scores):
-            raise RulesError(f"rules.{COPIES}: no clip was checked for copies yet; run `clipmill score DATASET`")
+            raise RulesError(Advised(f"rules.{COPIES}: no clip was checked for copies yet", _RUN_SCORE, "complete"))
         if rule.score == OVERLAYS:
             _check_masks(scores)
         if scores.ungated and not measured.scored and not _was_asked(scores, score):
             if rule.score == "crop_loss":
-                raise RulesError("crop: no crop was computed for any clip yet; run `clipmill score DATASET`")
+                raise RulesError(Advised("crop: no crop was computed for any clip yet", _RUN_SCORE, "complete"))
             if isinstance(score, Column):
                 raise RulesError(f"rules.{rule.score}: no clip of this dataset has a value in this column")
             have = [s.name for s in scores.filterable if not isinstance(s, Column)]
@@ -123,10 +125,8 @@ def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None
 
 def _check_masks(scores: Scores) -> None:
     if scores.measured[scores.score("crop_area").name].scored and not can_mask(scores):
-        raise RulesError(
-            f"{OVERLAYS}: this dataset was scored by a version before 0.5, which did not store overlay positions; "
-            "`clipmill score DATASET` adds that"
-        )
+        fact = f"{OVERLAYS}: this dataset was scored by a version before 0.5, which did not store overlay positions"
+        raise RulesError(Advised(fact, "; `clipmill score DATASET` adds that", "complete"))
 
 
 def can_mask(scores: Scores) -> bool:

@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.advice import Advised
 from curation.scorers.captions.caption_flaws import BAD_ANSWERS, FLAWS, NONE, flaw
 from curation.scorers.captions.scorer import ANY_CAPTION
 
@@ -99,8 +100,8 @@ def unrepaired_warning(clips: int, dataset: str, decision: str) -> list[str]:
     if not clips:
         return []
     command = shlex.join(["clipmill", "score", dataset, "--decision", decision, "--only", "flawed-captions"])
-    return [
+    fact = (
         f"{clips} {'clip has' if clips == 1 else 'clips have'} a flawed caption from before Clipmill 0.8, such as a "
-        f"refusal, a loop or a preamble, which is exported unchanged (in a large dataset, the number is an estimate); "
-        f"caption them again with `{command}`"
-    ]
+        f"refusal, a loop or a preamble, which is exported unchanged (in a large dataset, the number is an estimate)"
+    )
+    return [Advised(fact, f"; caption them again with `{command}`", "recaption")]

@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.advice import Advised
 from curation.clips.correction import CORRECTION, MANUAL_CROP, correction_of
 from curation.clips.delivery import BOX_COLUMNS, boxes
 from curation.dataset.schema import CLIPS
@@ -85,11 +86,14 @@ def stale_words(affected: int, scores: Counter[str], dataset: str, decision: str
     command = f"clipmill score {shlex.quote(dataset)} --decision {shlex.quote(decision)}"
     own = [score for score in +scores if score not in CLIPS.names]
     named = ", ".join(list(+scores)[:_NAMED]) + (", ..." if len(+scores) > _NAMED else "")
-    return [
+    fact = (
         f"{affected} {'clip has' if affected == 1 else 'clips have'} stale scores, measured on another crop or time "
-        f"range than the exported one ({named}); update them with `{command}`"
-        + (f", adding --scorer for {', '.join(own)}" if own else "")
-    ]
+        f"range than the exported one ({named})"
+    )
+    advice = f"; update them with `{command}`"
+    if own:  # no page can name a scorer's code
+        return [f"{fact}{advice}, adding --scorer for {', '.join(own)}"]
+    return [Advised(fact, advice, "rescore")]
 
 
 def _delivered_crops(clips: pa.Table, crop_limit: float | None) -> pa.Array:

@@ -15,9 +15,11 @@ from typing import Any
 from curation.cluster.nodes import RayNode
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.fetch.allowed_weights import check_weight_files
 from curation.fetch.braces import expand_braces
 from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy
 from model.data.shards import DataError, find_shards, folder_of
+from model.errors import ModelDirectoryError
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError, check, check_ranks, parse_config, render
 from model.training.run_file.untrusted import BUILT_IN, NotAllowed, confined
@@ -33,12 +35,12 @@ _NOTHING_HELD_OUT = (
 def answer(request: dict[str, Any]) -> dict[str, Any]:
     """Return the result of the request's `action`, or its `error` and whether that `is_forbidden`."""
     arguments = dict(request)
-    action: Any = {"check": _check_run, "recipe": _recipe}[arguments.pop("action")]
+    action: Any = {"check": _check_run, "recipe": _recipe, "fine_tune": _fine_tune}[arguments.pop("action")]
     try:
         return dict(action(**arguments))
     except NotAllowed as error:
         return {"error": f"{_SOURCE}: {error}", "is_forbidden": True}
-    except (ConfigError, DataError, OSError) as error:
+    except (ConfigError, DataError, ModelDirectoryError, Forbidden, OSError) as error:
         return {"error": str(error), "is_forbidden": _is_forbidden(error)}
 
 
@@ -48,12 +50,13 @@ def _is_forbidden(error: BaseException | None) -> bool:
 
 def _check_run(
     text: str, roots: list[str], datasets: str, folder: str | None, nodes: list[dict[str, float]], ranks: int,
-    gpus: bool,
+    gpus: bool, estimates: bool = False,
 ) -> dict[str, Any]:  # fmt: skip
     """Check the keys, the paths, and that each stage has clips. Weights and memory are left to the run's own start.
 
     Args:
         datasets, folder: a relative path is taken from the submitter's `folder` if it is there, else from `datasets`.
+        estimates: each stage's memory too, which takes seconds.
     """
     policy, places = InputPolicy(tuple(roots)), []
 
@@ -73,11 +76,11 @@ def _check_run(
     for stage in config.stages:
         check_ranks(config, stage, ranks)
     with _reading_under(policy):
-        notes = _describe_data(config)
+        notes, stages = _describe_data(config, ranks if estimates else None)
     from model.training.ray_launch.on_ray import cores_of_a_rank
 
     cores = cores_of_a_rank(config, [RayNode("", "", resources) for resources in nodes], ranks, gpus=gpus)
-    return {"text": render(config), "places": _resolved(places), "notes": notes, "cores": cores}
+    return {"text": render(config), "places": _resolved(places), "notes": notes, "cores": cores, "stages": stages}
 
 
 def _resolved(places: list[str]) -> list[str]:
@@ -111,14 +114,19 @@ def _is_in(folder: str, path: str, policy: InputPolicy) -> bool:
     return False
 
 
-def _describe_data(config: TrainConfig) -> list[str]:
-    """Return a line for each stage and each warning. Raises ConfigError if a stage has no clips."""
+def _describe_data(config: TrainConfig, ranks: int | None) -> tuple[list[str], list[dict[str, Any]]]:
+    """Return a line for each stage and each warning, and each stage's numbers. With `ranks`, its memory is among them.
+
+    Raises:
+        ConfigError: a stage has no clips.
+    """
+    from model.commands._memory_estimate import least_memory
     from model.training.family import family_class
     from model.training.stage_data.run_data import RunData
     from model.training.stage_data.samples import stage_data
     from model.training.stage_data.stage_shards import held_out_shards
 
-    pinned, lines = RunData(config.output).pinned(config), []
+    pinned, lines, stages = RunData(config.output).pinned(config), [], []
     motion = family_class(config.model.family).needs_motion
     try:
         held_out = held_out_shards(pinned)
@@ -135,7 +143,40 @@ def _describe_data(config: TrainConfig) -> list[str]:
         epochs = " and ".join(f"{usage.epochs:,.1f}" for usage in data.usage(stage.steps))
         lines.append(f"{stage.name}: {data.summary}; {epochs} epochs")
         lines += [f"{stage.name}: {warning}" for warning in (data.advice, *data.warnings) if warning]
-    return lines if held_out else [*lines, _NOTHING_HELD_OUT]
+        stages.append(
+            {
+                "name": stage.name,
+                "clips": sum(map(len, data.selections)),
+                "left_out": {reason: clips for reason, clips in data.selection.dropped.items() if clips},
+                "held_out": len(data.held_out or ()),
+                "shapes": [{"frames": b.frames, "width": b.width, "height": b.height} for b in data.buckets],
+                "steps": stage.steps,
+                "global_batch": stage.global_batch,
+                "learning_rate": stage.learning_rate,
+                "lacks_captions": stage.task == "text_to_video" and stage.uncaptioned == "train",
+                "memory_bytes": least_memory(config, stage, data.buckets, ranks) if ranks else None,
+                "warnings": data.warnings,
+            }
+        )
+    return lines if held_out else [*lines, _NOTHING_HELD_OUT], stages
+
+
+def _fine_tune(dataset: str, export: str, hold: str, start: str, roots: list[str], **choices: Any) -> dict[str, Any]:
+    """Return `train recipe --from`, with the `choices` of `fine_tune`."""
+    from model.training.tools.fine_tune import fine_tune
+
+    check_weight_files(start, InputPolicy(tuple(roots)))
+    versions = _written_versions(dataset, export, hold)
+    made = fine_tune(dataset, start, decision=export, **choices)
+    text = made.text.replace(f"{dataset}/{versions.export}", f"{dataset}/{versions.folder(hold)}")
+    return {"text": text, "notes": made.notes}
+
+
+def _written_versions(dataset: str, export: str, hold: str) -> Versions:
+    versions = Versions(Storage(dataset), export)
+    if not (versions.hold(hold) if hold else versions.newest()):
+        raise ConfigError(f"{dataset}/{versions.folder(hold)} has no shards; write them first")
+    return versions
 
 
 def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dict[str, Any]:
@@ -145,9 +186,7 @@ def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dic
     options: dict[str, Any] = {"tiny": size == "tiny", "mini": size == "mini", "output": output}
     if not hold and not (made := recipe(dataset, {"I": export}, **options)).missing:
         return {"text": made.text, "notes": made.notes}
-    versions = Versions(Storage(dataset), export)
-    if not (versions.hold(hold) if hold else versions.newest()):
-        raise ConfigError(f"{dataset}/{versions.folder(hold)} has no shards; write them first")
+    versions = _written_versions(dataset, export, hold)
     made = recipe(dataset, dict.fromkeys(("I", "II", "III"), export), **options)
     if hold:
         text = made.text.replace(f"{dataset}/{versions.export}", f"{dataset}/{versions.folder(hold)}")

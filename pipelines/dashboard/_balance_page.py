@@ -6,6 +6,7 @@ from typing import Any
 
 from nicegui import ui
 
+from curation.advice import Remedy, split_advice
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.balance_groups import balance_groups
@@ -17,8 +18,8 @@ from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance
 from curation.decisions.score_table import SchemaError
 from curation.decisions.trims import delivered_s
 from pipelines.catalog.dataset import DatasetError
+from pipelines.dashboard._offers import offer
 from pipelines.dashboard._page_work import Abandoned, query
-from pipelines.dashboard._scoring import Action, without_advice
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import dressed, html, part
 from pipelines.dashboard.save_dialog import SaveDialog, save_decision
@@ -41,7 +42,7 @@ class Told:
     best: str
     note: str = ""
     by: str | None = None
-    offer: Action | None = None
+    offer: Remedy | None = None
 
 
 def read_balance(dataset: OpenDataset, view: View, most: int) -> Told:
@@ -58,8 +59,8 @@ def read_balance(dataset: OpenDataset, view: View, most: int) -> Told:
     try:
         groups = balance_groups(scores, balance, before, after, _EXAMPLES)
     except RulesError as error:
-        why, told.offer = without_advice(str(error).partition(": ")[2])
-        told.note = f"There are no clusters: {why}."
+        why, told.offer = split_advice(error)
+        told.note = f"There are no clusters: {why.partition(': ')[2]}."
         return told
     told.count = len(groups)
     rows = dataset.rows(place for group in groups[:most] for place in group.examples)
@@ -118,9 +119,10 @@ class BalancePage:
         await self.refresh()
 
     def _refuse(self, error: Exception) -> None:
-        self.note.text, offer = without_advice(str(error).removeprefix("rules."))
-        if offer:
-            self.body.content = part("offer_embeddings", self.link)
+        fact, remedy = split_advice(error)
+        self.note.text = fact.removeprefix("rules.")
+        if remedy:
+            self.body.content = part("offer", offer(remedy, self.link))
         self.save.set_enabled(False)
 
     async def _show_more(self) -> None:
@@ -140,7 +142,7 @@ class BalancePage:
             return
         if view is self.view:
             template = figures.environment().get_template("dashboard/balance.html.j2")
-            self.body.content = template.render(told=told, link=self.link)
+            self.body.content = template.render(told=told, link=self.link, offer=offer(told.offer, self.link))
             self.more.set_visibility(told.count > self.shown)
             self.note.text = "unsaved changes" if view.recorded is None and view.rules.rules else ""
             self.save.set_enabled(True)

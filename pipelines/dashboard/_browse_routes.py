@@ -14,7 +14,9 @@ from fastapi.datastructures import QueryParams
 from fastapi.responses import HTMLResponse, JSONResponse, RedirectResponse
 from pydantic import Base64Bytes, BaseModel, Field
 
+from curation.advice import split_advice
 from curation.dataset.store_cache import as_listed
+from curation.decisions.rules import RulesError
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.rows.part_cache import exploring
 from pipelines.catalog.rows.parts import showing
@@ -28,10 +30,10 @@ from pipelines.dashboard._corrections import footage_of
 from pipelines.dashboard._filmstrip import MOST_IMAGES, filmstrip
 from pipelines.dashboard._job_notice import job_words, read_job
 from pipelines.dashboard._long_requests import LongRequests
-from pipelines.dashboard._navigation import navigation
 from pipelines.dashboard._opened import opened_dataset
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset, despite_compaction
+from pipelines.dashboard.navigation import navigation
 from pipelines.dashboard.page import head
 from pipelines.dashboard.proxy import is_own_origin
 from pipelines.dashboard.registry import Registry
@@ -42,6 +44,7 @@ from pipelines.report import figures
 from pipelines.search.find import Found, Question, read_picture
 from pipelines.search.vectors import model_of
 from pipelines.selection import listing
+from pipelines.spec.changes import Scoring
 
 _IMAGES, _IMAGE_BYTES = 32, 1 << 20  # kept for searches; the browser sends them scaled down
 
@@ -132,11 +135,17 @@ def browse_routes(
         """The first tiles of the link's query; with `key`, any page of its result, with captions and scores."""
         asked, wanted = request.query_params, _Wanted(key, offset, cutoff, least, concept)
 
-        def work() -> dict[str, Any]:
+        def work() -> JSONResponse:
             with opened(name, latest=not key) as data, exploring("rules" in asked):
-                return despite_compaction(partial(_listed, data, asked, wanted, images))
+                try:
+                    return JSONResponse(despite_compaction(partial(_listed, data, asked, wanted, images)))
+                except (DatasetError, RulesError) as error:
+                    fact, remedy = split_advice(error)
+                    if remedy is None:
+                        raise
+                    return JSONResponse({"detail": fact, "offer": remedy}, 400)
 
-        return JSONResponse(await long_requests.answer(request, work))
+        return await long_requests.answer(request, work)
 
     @router.get("/browse/progress")
     async def progress(name: str, request_id: str) -> dict[str, Any]:
@@ -182,8 +191,7 @@ def browse_routes(
         _check_may_change(request)
         if queue is not None and asked.action != "stop":
             with opened(name) as data:
-                wanted = _scoring.for_queue(data.dataset, read_view(data, request.query_params).saved, asked.action)
-            queue(name, wanted)
+                _scoring.enqueue(queue, name, data.dataset, read_view(data, request.query_params).saved, asked.action)
             return {"queuedAt": f"{base}/"}
         if not runs_jobs:
             raise HTTPException(403, "this dashboard does not start jobs; run the command instead")
@@ -232,9 +240,13 @@ def browse_routes(
             if asked.action == "filter":
                 return _concepts.use_as_filter(Browser(data, read_view(data, request.query_params)), asked.name)
             search, lacks_embeddings = _question(request.query_params, images), model_of(data.parts) is None
-            if lacks_embeddings and not (runs_jobs and asked.action == "embed"):
-                return _concepts.offer_embeddings(data, asked.name, search, runs_jobs)
+            starts_jobs = runs_jobs or queue is not None
+            if lacks_embeddings and not (starts_jobs and asked.action == "embed"):
+                return _concepts.offer_embeddings(data, asked.name, search, starts_jobs)
             _concepts.create(data, asked.name, search)
+            if lacks_embeddings and queue is not None:
+                queue.score(name, Scoring())  # the concept has put its model into the job's spec
+                return {"queuedAt": f"{base}/"}
             if lacks_embeddings:
                 runs[name] = _scoring.ScoringRun(
                     ["clipmill", "concept", str(data.dataset), asked.name], data.dataset, "embedding"

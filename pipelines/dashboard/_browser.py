@@ -12,6 +12,7 @@ from typing import Any, get_args
 
 import numpy as np
 
+from curation.advice import split_advice
 from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.dataset.schema import CAPTIONS, Score, clip_caption
 from curation.decisions.by_part import ClipSet
@@ -106,7 +107,7 @@ class Browser:
         found = finder.find(question, _BEST_MATCHES, within).matching(least)
         if len(found.places) < _BEST_MATCHES:
             return found
-        note = f"these are the best {formatting.count(_BEST_MATCHES)} matches; `clipmill find -n` gives more"
+        note = f"these are the best {formatting.count(_BEST_MATCHES)} matches; add a filter to see others"
         return replace(found, notes=[*found.notes, note])
 
     def result(self, key: str) -> listing.Answer:
@@ -211,7 +212,7 @@ class Browser:
     def summary(self, key: str) -> dict[str, Any]:
         """What surrounds the grid: counts, and the options of its menus."""
         result, changes = self.result(key), self.edits.changes
-        undone = {each.undoes for each in changes}
+        undone, notes = {each.undoes for each in changes}, [split_advice(note) for note in result.notes]
         return {
             "listing": key,
             "total": len(result.clips),
@@ -219,7 +220,8 @@ class Browser:
             "order": _sources.default_order(self.scores),
             "sample": "",  # released programs read it
             "duration": formatting.clock(delivered_s(self.scores, result.clips.clips, crop_limit(self.bounds))),
-            "notes": result.notes,
+            "notes": [fact for fact, _ in notes],
+            "offer": next((remedy for _, remedy in notes if remedy), None),
             "cutoff": result.cutoff,
             "decision": self.view.saved,
             "decisions": self.data.decisions(),

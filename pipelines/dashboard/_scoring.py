@@ -1,7 +1,7 @@
 """Captions for the kept clips that have none, scores for corrected clips, and short shots, started from Browse.
 
 Each runs `clipmill` in a process of its own: models take gigabytes that the dashboard would never give back.
-A service puts the scorings into its queue instead. Other pages link to Browse with `?offer=ACTION`.
+A service puts them into its queue instead. Other pages link to Browse with `?offer=ACTION`.
 """
 
 import atexit
@@ -10,9 +10,8 @@ import shlex
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
 from itertools import pairwise
-from typing import Any, Literal
+from typing import Any, Literal, Protocol
 
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.parts import NAME as PARTS
@@ -29,23 +28,25 @@ from pipelines.job.status.live import read_live
 from pipelines.spec import SpecError
 from pipelines.spec.changes import Scoring, resolve
 
-Action = Literal["caption", "score", "short", "embed", "rescore"]
-Queue = Callable[[str, Scoring], object]
-"""Puts a scoring of the dataset with that name into a service's queue."""
+Action = Literal["caption", "score", "short", "embed", "rescore", "complete", "recaption"]
 _ACTIVITIES: dict[Action, str] = {
     "caption": "captioning",
     "score": "scoring",
     "short": "adding short shots",
     "embed": "embedding",
     "rescore": "scoring",
+    "complete": "scoring",
+    "recaption": "captioning",
 }
+_ONLY: dict[Action, str] = {"score": "corrected", "recaption": "flawed-captions"}
 _EMBEDDING = "models.profile=offline"
-_ADVICE = re.compile(r";[^;`]*`clipmill score [^`]*?(?P<option>--set models.profile=offline|--decision [^ `]+)`$")
 _NOTES: dict[Action, str] = {
     "embed": "Every clip gets an embedding, and the other scores of the profile offline. Its models run on a CPU.",
     "rescore": "The kept clips get the scores that are missing or stale. Then write their shards again.",
+    "complete": "All clips get the scores of their job that are missing or stale.",
+    "recaption": "The kept clips with a flawed caption get a new one. Then write their shards again.",
 }
-_QUEUED = "The job goes into the queue again, and gives the kept clips the scores and captions that they lack."
+_QUEUED = "The job goes into the queue again, and gives these clips what they lack."
 SHORT_MIN_S = 1.0
 """The `clips.min` that Browse offers. Wan's shortest useful piece, 17 frames at 16 fps, takes a little more."""
 _NEW_CAPTIONER = (
@@ -56,6 +57,14 @@ _SHORT_SHOTS = (
     f"Shots of at least {SHORT_MIN_S:g} s become clips, in all videos of this dataset. The videos that have short "
     "shots are read again. The other clips and your edits stay as they are."
 )
+
+
+class Queue(Protocol):
+    """A service's queue. `job` is a dataset's name."""
+
+    def score(self, job: str, scoring: Scoring) -> object: ...
+
+    def lower_minimum(self, job: str, min_s: float) -> object: ...
 
 
 def can_add_short_shots(dataset: Dataset) -> bool:
@@ -88,27 +97,24 @@ def _command(dataset: Dataset, decision: str | None, action: Action) -> list[str
         return ["clipmill", "curate", "--add", "-o", str(dataset), "--set", f"clips.min={SHORT_MIN_S:g}s"]
     if action == "embed":
         return ["clipmill", "score", str(dataset), "--set", _EMBEDDING]
+    if action == "complete":
+        return ["clipmill", "score", str(dataset)]
     if decision is None:
         raise DatasetError("save these rules on the Decide page first")
     if action == "caption":
         return caption_command(dataset, decision)
     command = ["clipmill", "score", str(dataset), "--decision", decision]
-    return command if action == "rescore" else [*command, "--only", "corrected"]
+    return command if action == "rescore" else [*command, "--only", _ONLY[action]]
 
 
-def without_advice(message: str) -> tuple[str, Action | None]:
-    """Return a message without its advice to run a command that Browse offers, and that action, if there is one."""
-    if (found := _ADVICE.search(message)) is None:
-        return message, None
-    return message[: found.start()], "embed" if found["option"].startswith("--set") else "rescore"
-
-
-def for_queue(dataset: Dataset, decision: str | None, action: Action) -> Scoring:
-    """Return the action as a service takes it, which knows no `--only`. Raises DatasetError."""
+def enqueue(queue: Queue, name: str, dataset: Dataset, decision: str | None, action: Action) -> None:
+    """Have a service do what the action's command would. Raises DatasetError, and the service's own errors."""
     if action == "short":
-        raise DatasetError("the service cannot add short shots; run the command instead")
-    changes = [value for option, value in pairwise(_command(dataset, decision, action)) if option == "--set"]
-    return Scoring(tuple(changes), None if action == "embed" else decision)
+        queue.lower_minimum(name, SHORT_MIN_S)
+        return
+    options = list(pairwise(_command(dataset, decision, action)))
+    changes = tuple(value for option, value in options if option == "--set")
+    queue.score(name, Scoring(changes, dict(options).get("--decision"), dict(options).get("--only")))
 
 
 def described(
@@ -116,7 +122,7 @@ def described(
 ) -> dict[str, Any]:
     """The action's command, whether the page can start it, and a `note` if the user must know something before."""
     command, note = _command(dataset, decision, action), _NOTES.get(action, "")
-    can_start = runs_here or (has_queue and action != "short")
+    can_start = runs_here or has_queue
     if not can_start:
         note = "This dashboard does not start jobs. Run this command, then load the page again."
     elif action == "short":

@@ -5,6 +5,7 @@ import threading
 from abc import ABC, abstractmethod
 from typing import Any
 
+from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import DatasetError
 from pipelines.dashboard.export_dialog import Cancelled
@@ -50,7 +51,7 @@ class Task(ABC):
             self.status = self._work()
         except Cancelled:
             self.status = {"message": self.STOPPED, "failed": False}
-        except (DatasetError, SchemaError, OSError) as error:
+        except (DatasetError, RulesError, SchemaError, OSError) as error:
             self.status = {"message": str(error), "failed": True}
         except Exception as error:  # else the page would show it as running for ever
             log.exception("an export has failed")

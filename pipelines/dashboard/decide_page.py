@@ -33,7 +33,7 @@ from pipelines.dashboard._page_work import Abandoned, query
 from pipelines.dashboard._switches import Switches
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.export_dialog import Cancelled, Export, exported_words
-from pipelines.dashboard.page import background, figure, html, may_change, part
+from pipelines.dashboard.page import background, figure, html, may_change, notify, part
 from pipelines.dashboard.save_dialog import ApplyDialog, SaveDialog, save_decision
 from pipelines.dashboard.score_card import ScoreCard
 from pipelines.dashboard.view import View, read_view, view_of
@@ -112,10 +112,16 @@ class DecidePage:
                 self.joint_panel = both.whole
 
     def _next_step(self) -> None:
-        with ui.element("div").classes("next"):
+        with ui.element("div").classes("next") as self._next_steps:
             self._next = html()
             self._to_browse = html().classes("button-link")
             self.to_trainer = ui.button("Export for a trainer", on_click=self.ask_trainer).props("unelevated no-caps")
+
+    def offer_training(self, train_link: str) -> None:
+        """Add the link to the page Train, if there is one."""
+        if train_link:
+            with self._next_steps:
+                html(part("to_train", train_link.format(dataset=self.data.name))).classes("button-link")
 
     def _clips_panel(self) -> None:
         """Beside the cards, so that the clips stay in sight whichever threshold moves."""
@@ -198,7 +204,7 @@ class DecidePage:
             await self._count()
             await self._draw(self.view)
         except (RulesError, DatasetError) as error:
-            ui.notify(str(error), type="negative", multi_line=True)
+            notify(error, self.link)
 
     async def _count(self) -> None:
         """Show the counts: of a large dataset first an estimate, and the exact ones once the handle rests."""

@@ -28,9 +28,10 @@ class Export:
     """
 
     def __init__(
-        self, dataset: Dataset, name: str, *, on_progress: Callable[[int, int, str], None] | None = None
-    ) -> None:
-        self.dataset, self.name, self._on_progress = dataset, name, on_progress
+        self, dataset: Dataset, name: str, *, on_progress: Callable[[int, int, str], None] | None = None,
+        codec: str | None = None,
+    ) -> None:  # fmt: skip
+        self.dataset, self.name, self._on_progress, self._codec = dataset, name, on_progress, codec
         self._done: Exported | None = None
         self._step = ""
         self._stop = threading.Event()
@@ -50,16 +51,20 @@ class Export:
             timer.cancel()
             dialog.close()
 
-    def write(self) -> dict[str, Any]:
-        """Write the shards in this thread. Raises DatasetError while the job or another page may write them."""
+    def check_job_has_ended(self) -> None:
+        """Raises DatasetError."""
         if (job := read_job(self.dataset)) and job.running:
             raise DatasetError("this dataset's job is still running; write the shards when it has ended")
+
+    def write(self) -> dict[str, Any]:
+        """Write the shards in this thread. Raises DatasetError while the job or another page may write them."""
+        self.check_job_has_ended()
         lock = _writing.setdefault((self.dataset.storage.uri, self.name), threading.Lock())
         if not lock.acquire(blocking=False):
             raise DatasetError(f"the shards of {self.name} are being written from another page; wait for that")
         try:
             with showing(self._note_step):
-                return export(self.dataset, self.name, show=self.note)
+                return export(self.dataset, self.name, codec=self._codec, show=self.note)
         finally:
             lock.release()
 

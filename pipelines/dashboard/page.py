@@ -6,13 +6,15 @@ from typing import Any, ParamSpec, TypeVar
 
 from nicegui import ui
 
+from curation.advice import split_advice
 from curation.dataset.schema import BY_HAND
 from curation.decisions.reasons import Bound, choices, crop_limit, has_masks, judged_score
 from pipelines.catalog.words import display, formatting
 from pipelines.catalog.words.reasons import reasons_words
-from pipelines.dashboard._navigation import STEPS, navigation
+from pipelines.dashboard._offers import offer
 from pipelines.dashboard._page_work import add_progress_bar, in_thread
 from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.navigation import STEPS, navigation
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_link
 from pipelines.report import figures
@@ -100,6 +102,21 @@ def may_change() -> bool:
 def fault(error: Exception) -> str:
     """An error that nobody foresaw, in one line."""
     return " ".join(f"{type(error).__name__}: {error}".split())[:300]
+
+
+def problem(error: Exception, link: str) -> str:
+    """An error as HTML. In place of a command that the pages at `link` can run, it has a link."""
+    fact, remedy = split_advice(error)
+    return part("problem", fact, offer(remedy, link))
+
+
+def notify(error: Exception, link: str) -> None:
+    """Show an error for a moment. One with a link stays until it is closed."""
+    fact, remedy = split_advice(error)
+    if (offered := offer(remedy, link)) is None:
+        ui.notify(str(error), type="negative", multi_line=True)
+        return
+    ui.notify(part("offered", fact, offered), type="negative", multi_line=True, html=True, timeout=0, close_button=True)
 
 
 def notice(text: str, *, bad: bool = False) -> ui.html:

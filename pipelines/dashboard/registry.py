@@ -20,10 +20,14 @@ class Registry:
     Given a list of places, a name is the last part of the path, numbered where two are the same. Given a callable, it
     is asked at every request and says {name: place}: a service lists the datasets of its jobs, and whom it lets see
     which is its own affair. A dataset that is no longer listed cannot be named any more.
+
+    Attributes:
+        train_link: the page that starts a run on `{dataset}`, where the application has one.
     """
 
     def __init__(self, roots: Iterable[str] | Callable[[], Mapping[str, str]], *, all_clips: bool = False) -> None:
         use_server_memory()
+        self.train_link = ""
         if callable(roots):
             self._listed = roots
         else:

@@ -33,7 +33,7 @@ from pipelines.dashboard.errors_page import read_errors, show_errors
 from pipelines.dashboard.export_page.routes import export_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.live_page import LivePage
-from pipelines.dashboard.page import background, fault, frame, head, html, notice
+from pipelines.dashboard.page import background, fault, frame, head, html, notice, problem
 from pipelines.dashboard.proxy import PublicUrl, answer_only_at
 from pipelines.dashboard.registry import Registry, Runs, real_place
 from pipelines.dashboard.run_page.folder import datasets_of
@@ -58,7 +58,7 @@ def attach(
     train_link: str = "",
     root_path: str = "",
     run_controls: Controls | None = None,
-    queue_scoring: Queue | None = None,
+    queue: Queue | None = None,
 ) -> None:
     """Add the dashboard of these datasets to an application, under the path `base` (such as "/dashboard").
 
@@ -72,14 +72,14 @@ def attach(
     `runs_jobs` lets Browse run `clipmill score` on this machine; without it, the page shows the command. It also lets
     a person at this machine export to any folder.
     `runs` get their pages at `base`/r/NAME. `train_link` is the application's page that starts one on `{dataset}`.
-    `queue_scoring` lets the pages have scores added by the application instead, which shows the progress at `base/`.
+    `queue` lets the pages have scores and short shots added by the application, which shows the progress at `base/`.
     `run_controls` gives the HTML that the application adds to a run's page.
     `root_path` is the path that a proxy puts before the application's own. Every link begins with it.
     """
     runs = runs or Runs()
-    link = root_path + base
+    link, registry.train_link = root_path + base, train_link
     app.include_router(routes(registry), prefix=base)
-    app.include_router(browse_routes(registry, link, home, runs_jobs, queue_scoring), prefix=base)
+    app.include_router(browse_routes(registry, link, home, runs_jobs, queue), prefix=base)
     app.include_router(export_routes(registry, link, home, runs_jobs), prefix=base)
     app.include_router(shards_routes(registry, runs, link, home, train_link), prefix=base)
     app.include_router(run_routes(runs, registry, link, home, run_controls), prefix=base)
@@ -193,7 +193,7 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
             view = await background(read_view, dataset, request.query_params)
             await background(dataset.bounds, view.rules, view.recorded)
         except (RulesError, DatasetError) as error:
-            notice(str(error), bad=True)
+            html(problem(error, f"{base}/d/{dataset.name}"))
             return View(Rules())
         return view
 
@@ -239,6 +239,7 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
             for warning in mixed_version_warnings(dataset.parts, dataset.parts.measured, str(dataset.dataset)):
                 notice(f"{warning}.")
             page = DecidePage(dataset, await asked(dataset, request), base)
+            page.offer_training(registry.train_link)
             await ui.context.client.connected()
             await page.refresh()
             await page.show_slider(request.query_params.get("filter", ""))

@@ -23,6 +23,7 @@ from typing import Any, BinaryIO
 import numpy as np
 from PIL import Image, ImageOps, UnidentifiedImageError
 
+from curation.advice import Advised, prefixed
 from curation.dataset.schema import CAPTIONS
 from curation.decisions.by_part import Scores
 from curation.decisions.clip_ids import places_of_ids
@@ -150,16 +151,16 @@ class Finder:
         if why is None:
             return self._by_pictures(question, wanted)
         if question.like or question.pictures or question.answers:
-            raise DatasetError(f"cannot search by similarity: {why}")
+            raise DatasetError(prefixed("cannot search by similarity: ", why))
         places, likeness = best_captions(self._scores, self._edits, question.words, question.without, wanted)
-        notes = [] if question.captions else [f"searched in captions: {why}"]
+        notes = [] if question.captions else [prefixed("searched in captions: ", why)]
         return Found(places.tolist(), likeness.round(4).tolist(), notes, _CAPTION_CUTOFF)
 
     def _no_pictures(self, question: Question) -> str | None:
         """Why the clips' pictures cannot be asked; None where they can."""
         if self._model is None:
             command = f"clipmill score {shlex.quote(str(self._dataset))} --set models.roles.similarity={SEARCH_MODEL}"
-            return f"no clip has an embedding; `{command}` makes them"
+            return Advised("no clip has an embedding", f"; `{command}` makes them", "embed")
         if question.words.strip() or question.without or question.pictures or question.unlike_pictures:
             try:
                 with ThreadPoolExecutor(1) as pool:

@@ -14,12 +14,12 @@ _POLICY = {
 }
 
 
-def render(request: Request, name: str, **values: Any) -> str:
+def render(request: Request, name: str, /, **values: Any) -> str:
     """The template's links begin with `root`, the path of the public URL."""
     template = figures.environment().get_template(f"service/{name}.html.j2")
     return template.render(root=request.scope.get("root_path", ""), **values)
 
 
-def html_page(request: Request, name: str, status: int = 200, **values: Any) -> HTMLResponse:
+def html_page(request: Request, name: str, /, status: int = 200, **values: Any) -> HTMLResponse:
     """Return a whole page, which may load nothing from elsewhere."""
     return HTMLResponse(render(request, name, **values), status, _POLICY)

@@ -6,13 +6,14 @@ else, so a service that is killed and started again shows the same jobs.
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from itertools import count
 from typing import Any
 
 from curation.data_files import read_yaml
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
+from curation.runs.sample_files import SampleOrder
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.status.live import LiveJob, read_live
 from pipelines.service._logs import headline, log_so_far
@@ -45,10 +46,17 @@ class JobList:
         self.root, self.tallies = store.root, store.tallies
 
     def list(self) -> list[Job]:
-        """All jobs, the one submitted last first."""
+        """All jobs and runs, the one submitted last first."""
         with self._store.lock:
-            ordered = sorted(self._store.records.values(), key=lambda each: (each.submitted, each.id), reverse=True)
-            return [self._job(record) for record in ordered]
+            return [self._job(record) for record in self._newest_first() if record.kind != "sample"]
+
+    def samples(self, run: str) -> Sequence[Job]:
+        """The samples of a run, the newest first."""
+        with self._store.lock:
+            return [self._job(each) for each in self._newest_first() if each.kind == "sample" and run in each.reads]
+
+    def _newest_first(self) -> Sequence[Record]:
+        return sorted(self._store.records.values(), key=lambda each: (each.submitted, each.id), reverse=True)
 
     def get(self, job: str) -> Job:
         """One job. Raises JobError(404)."""
@@ -57,6 +65,13 @@ class JobList:
             if record is None:
                 raise JobError(404, f"no job is called {job!r}")
             return self._job(record)
+
+    def get_run(self, run: str) -> Job:
+        """One training run. Raises JobError(404)."""
+        found = self.get(run)
+        if found.record.kind != "run":
+            raise JobError(404, f"{run} is no training run")
+        return found
 
     def owner(self, job: str) -> str:
         """Who submitted a job. It waits for no lock, so the event loop may ask. Raises JobError(404)."""
@@ -74,12 +89,15 @@ class JobList:
         """A job's spec or a run's run file, with every default written out. Raises JobError."""
         if self.get(job).record.kind == "run":
             return dict(read_yaml(self._store.run_file(job)))
+        if self.get(job).record.kind == "sample":
+            return asdict(SampleOrder.read(self.storage(job)))
         return self.spec(job).model_dump(mode="json")
 
     def check_has_dataset(self, job: str) -> None:
         """Raises JobError: 404 no such job, 409 a training run."""
-        if self.get(job).record.kind == "run":
-            raise JobError(409, f"{job} is a training run, and this works only for a job with a dataset")
+        if (kind := self.get(job).record.kind) != "job":
+            what = "a training run" if kind == "run" else "a sample"
+            raise JobError(409, f"{job} is {what}, and this works only for a job with a dataset")
 
     @property
     def paused_by(self) -> str | None:

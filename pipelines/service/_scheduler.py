@@ -4,10 +4,12 @@ import logging
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from datetime import datetime
 
 from curation.cluster.connection import KEPT
 from curation.fetch.input_policy import VARIABLE, InputPolicy
 from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, Reservation, UnknownRayJob
+from pipelines.service import _samples
 from pipelines.service._admission import check_scorers
 from pipelines.service._logs import last_message, save_log
 from pipelines.service._store import JobError, JobStore
@@ -61,7 +63,7 @@ class Scheduler:
         if seen is None or seen.status == "PENDING":
             return True
         reserved = self._reservation(record)
-        return record.kind == "run" and (reserved is None or reserved.is_pending)
+        return record.kind != "job" and (reserved is None or reserved.is_pending)
 
     def _why_without_workers(self, record: Record) -> str | None:
         reserved = self._reservation(record)
@@ -85,7 +87,7 @@ class Scheduler:
 
     def _reservation(self, record: Record) -> Reservation | None:
         seen = self.seen.get(record.ray_id)
-        return self._reserved.get(seen.driver) if seen and seen.driver and record.kind == "run" else None
+        return self._reserved.get(seen.driver) if seen and seen.driver and record.kind != "job" else None
 
     def _active(self) -> list[Record]:
         """The launched jobs. A run with a range of workers needs all that it has, as it gives none back."""
@@ -104,7 +106,7 @@ class Scheduler:
         try:
             seen = {job.id: job for job in self._ray.list()}
             size = self._ray.cpus_and_gpus()
-            reserved = self._ray.reservations() if any(each.kind == "run" for each in active) else {}
+            reserved = self._ray.reservations() if any(each.kind != "job" for each in active) else {}
         except RayUnreachable as error:
             log.debug("%s", error)
             self._size = None
@@ -132,6 +134,8 @@ class Scheduler:
             try:
                 if record.kind == "run":
                     self._submit_run(record)
+                elif record.kind == "sample":
+                    self._submit_sample(record)
                 else:
                     self._submit_job(record)
                 log.info("job %s handed to Ray as %s", record.id, record.ray_id)
@@ -146,7 +150,7 @@ class Scheduler:
         spec = self._store.spec(record.id).with_input(retry_failed=record.retry_failed)
         policy = self._store.policy_of(record.id, self._policy)
         limits = {VARIABLE: policy.dumps(), "CLIPMILL_JOB": record.id, "CLIPMILL_OWNER": record.owner}
-        scoring = None if record.changes is None else Scoring(tuple(record.changes), record.decision)
+        scoring = None if record.changes is None else Scoring(tuple(record.changes), record.decision, record.only)
         # Again, because a resumed job may be from before the operator withdrew a scorer.
         check_scorers(named_scorers(scoring.changes) if scoring else spec.scorers, self._scorers)
         self._ray.submit(spec, id=record.ray_id, installed=self._installed, environment=limits, scoring=scoring)
@@ -162,7 +166,16 @@ class Scheduler:
             gpus=bool(record.gpus), id=record.ray_id, installed=self._installed, environment=environment,
         )  # fmt: skip
 
+    def _submit_sample(self, record: Record) -> None:
+        environment = {VARIABLE: run_policy(self._policy, self._store.root).dumps()}
+        self._ray.submit_sample(
+            self._store.root.url(record.id), record.cpus, record.gpus, id=record.ray_id, installed=self._installed,
+            environment=environment,
+        )  # fmt: skip
+
     def _work_done(self, record: Record) -> int:
+        if record.kind == "sample":
+            return 0
         if record.kind == "run":
             return saved_steps(self._store.root.url(record.id))
         return self._store.tally(record.id).sources_done
@@ -173,6 +186,11 @@ class Scheduler:
             if not record.seen:
                 with self._store.lock:
                     self._store.write(self._store.records.get(record.id, record).but(seen=True))
+            if record.wanted == "run" and _is_overdue(record):
+                with self._store.lock:
+                    said = f"stopped at the limit of {_samples.MOST_S / 60:g} minutes"
+                    record = self._store.records.get(record.id, record).but(wanted="stop", message=said)
+                    self._store.write(record)
             if record.wanted == "stop":
                 with suppress(RayUnreachable, UnknownRayJob):
                     self._ray.stop(record.ray_id)
@@ -208,6 +226,8 @@ class Scheduler:
             said += f": {reason}"
         done = self._work_done(record)
         deaths = 1 if done > record.sources_done else record.deaths + 1
+        if record.kind == "sample":
+            return record.but(ended="failed", finished=now(), message=said)
         if deaths >= _MOST_DEATHS:
             said += f", {deaths} times without {'a new checkpoint' if record.kind == 'run' else 'finishing a source'}"
             return record.but(ended="failed", finished=now(), message=said, deaths=deaths)
@@ -215,9 +235,15 @@ class Scheduler:
         return record.but(launched=False, message=f"{said}; started again", deaths=deaths)
 
 
+def _is_overdue(record: Record) -> bool:
+    if record.kind != "sample" or record.started is None:
+        return False
+    return time.time() - datetime.fromisoformat(record.started).timestamp() > _samples.MOST_S
+
+
 def _ended_by_itself(record: Record, seen: RayJob, reason: str | None) -> bool:
     """Whether a driver has said its last word: see commands/curate.py. With 1 it also ends when its raylet is gone."""
-    is_last_word = reason is not None and (record.kind == "run" or KEPT in reason)
+    is_last_word = reason is not None and (record.kind != "job" or KEPT in reason)
     return seen.exit_code in (0, 2) or (seen.exit_code == 1 and is_last_word)
 
 

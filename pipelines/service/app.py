@@ -23,14 +23,16 @@ from pipelines.service.ownership import Ownership
 from pipelines.service.pages import pages, run_controls
 from pipelines.service.routes import Fault, api
 from pipelines.service.run_routes import run_api
+from pipelines.service.sample_routes import sample_api
 from pipelines.service.tokens import TokenError, TokenStore
+from pipelines.service.train_page import TRAIN_LINK
 from pipelines.service.upload_routes import upload_api
 from pipelines.spec import Spec
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
 _TAGS = [
     {"name": "jobs", "description": "Curation jobs and training runs."},
-    {"name": "runs", "description": "Starting a training run."},
+    {"name": "runs", "description": "Starting a training run, and sampling its models."},
     {"name": "service", "description": "The service itself."},
 ]
 log = logging.getLogger("clipmill.service")
@@ -81,6 +83,7 @@ def create_app(
     failures = Failures()
     app.include_router(api(jobs))
     app.include_router(run_api(jobs))
+    app.include_router(sample_api(jobs))
     app.include_router(upload_api(jobs))
     app.include_router(pages(jobs, tokens, failures, https=https))
     _answer_in_one_sentence(app)
@@ -111,16 +114,15 @@ def _attach_dashboard(app: FastAPI, jobs: Jobs, root_path: str) -> None:
                 listed[run.record.id] = ListedRun(run.output, run.state, detail)
         return listed
 
-    train_link = root_path + "/jobs/{dataset}/train"
     attach(
         app,
         Registry(datasets),
         home="Jobs",
         runs=Runs(runs),
-        train_link=train_link,
+        train_link=root_path + TRAIN_LINK,
         root_path=root_path,
         run_controls=partial(run_controls, jobs),
-        queue_scoring=jobs.score,
+        queue=jobs,
     )
 
 

@@ -30,6 +30,7 @@ BODY_BYTES = 1 << 20
 _BODY_LIMITS = {
     "/login": Limit(1000, "that is too long for a token"),
     "/api/runs": Limit(2 * BODY_BYTES, "name the shards' folder instead of them all"),  # JSON escapes the run file
+    "/api/samples": Limit(BODY_BYTES, "send a smaller image"),
     "/api": Limit(BODY_BYTES, "name a list of inputs instead of them all"),
 }
 _UPLOAD = re.compile(r"/api/jobs/[^/]+/uploads")

@@ -31,7 +31,7 @@ def readers_of(job: str, records: Collection[Record], known: Sequence[Holder], r
     readers = []
     for run in records:
         has_hold = any(holder.run == public(root.url(run.id)) for holder in known)
-        if job in run.reads and run.id != job and run.ended != "succeeded" and not has_hold:
+        if run.kind == "run" and job in run.reads and run.id != job and run.ended != "succeeded" and not has_hold:
             readers.append(Holder(id=f"run:{run.id}", about=f"the training run {run.id} of {run.owner} reads it"))
     return readers
 

@@ -15,12 +15,14 @@ from typing import Any
 
 from curation.fetch.input_policy import InputPolicy
 from curation.fetch.store_urls import distinct
+from curation.runs.sample_files import IMAGE
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.inputs.sources import is_there
 from pipelines.inputs.uploads import FOLDER as UPLOADS
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.preflight import Refused, open_output
+from pipelines.service import _samples
 from pipelines.service._admission import Needs, check_inputs, check_models, check_scorers, job_name, least_needs_of
 from pipelines.service._job_list import Job, JobList
 from pipelines.service._logs import LOG
@@ -154,6 +156,38 @@ class Jobs(JobList):
             self._wake.set()
             return self._job(record)
 
+    def submit_sample(
+        self, run: str, owner: str, stage: int, prompt: str | None, image: bytes | None, seed: int
+    ) -> Job:
+        """Queue a video of a run's finished stage, on a worker like one of the run's. The oldest samples are deleted.
+
+        Raises:
+            JobError: 404 no such run, 409 no such finished stage, 422 another input than it takes, 429 too many.
+        """
+        order = _samples.checked_order(self.get_run(run).output, stage, prompt, image, seed)
+        with self._store.lock:
+            trained = self.get_run(run).record
+            _samples.check_owners_limit(self._store.records.values(), owner)
+            workers = int(str(trained.workers).partition(":")[0])
+            record = Record(
+                f"sample-{secrets.token_hex(6)}", owner, now(), trained.cpus / workers, gpus=trained.gpus / workers,
+                kind="sample", action="sample", reads=[run], wanted="delete",
+            )  # fmt: skip
+            try:
+                self._store.write(record)  # a service that is killed before the order is whole deletes it
+                if image is not None:
+                    self.storage(record.id).write(IMAGE, image)
+                order.write(self.storage(record.id))
+                self._store.write(record.but(wanted="run"))
+            except OSError as error:
+                self._store.records.pop(record.id, None)
+                raise JobError(507, f"{record.id}: cannot write there ({error.strerror or error})") from None
+            for old in self.samples(run)[_samples.MOST_KEPT :]:
+                if old.state in ENDED:
+                    self._store.delete(old.record.id)
+            self._wake.set()
+            return self.get(record.id)
+
     def pause(self, by: str) -> None:
         """Start nothing until `unpause`, also after a restart of the service. What runs is not disturbed."""
         with self._store.lock:
@@ -202,6 +236,7 @@ class Jobs(JobList):
         record = self._check_ended(job, "resume")
         if record.kind == "run":
             return self._resume_run(record, changes, despite)
+        self.check_has_dataset(job)
         scoring = () if retry_failed else record.changes or ()
         changed, needs = self._with_resources(job, changes, scoring) if changes else (None, Needs(record.cpus))
         with self._store.lock:
@@ -268,6 +303,7 @@ class Jobs(JobList):
         needs = least_needs_of(spec, self._ray)
         with self._store.lock:
             record = self._check_ended(job, "score").but(changes=list(scoring.changes), decision=scoring.decision)
+            record = record.but(only=scoring.only)
             self._store.write(record.but(cpus=needs.cpus, gpus=needs.gpus).queued_again("score"))
             self._wake.set()
             return self.get(job)
@@ -306,6 +342,19 @@ class Jobs(JobList):
             self._wake.set()
             return self.get(job)
 
+    def lower_minimum(self, job: str, min_s: float) -> Job:
+        """Put an ended job into the queue again, to make clips of its shots from this length on. Raises JobError."""
+        with self._store.lock:
+            record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
+            spec = self.spec(job)
+            try:
+                open_output(spec.model_copy(update={"clips": spec.clips.model_copy(update={"min": min_s})}), add=True)
+            except Refused as error:
+                raise JobError(409, str(error)) from None
+            self._store.write(record.queued_again("resume"))
+            self._wake.set()
+            return self.get(job)
+
     def _check_ended(self, job: str, what: str) -> Record:
         found = self.get(job)
         if found.state not in ENDED:
@@ -328,6 +377,11 @@ class Jobs(JobList):
                 raise JobError(409, f"{job} has not ended ({now_.state}); cancel it first")
             holders = self.holders(job)
             check_confirmed(job, holders, despite)
+            samples = self.samples(job)
+            if any(each.state not in ENDED for each in samples):
+                raise JobError(409, f"a sample of {job} has not ended; wait for it, or cancel it on the run's page")
+            for sample in samples:
+                self._store.delete(sample.record.id)
             self._store.write(now_.record.but(wanted="delete"))
             # From here on, even a service that is killed finishes the deletion.
             although = "".join(f"; {holder.about}" for holder in holders)

@@ -16,7 +16,7 @@ from pipelines.service.tokens import Principal, Role
 _OF_A_JOB = re.compile(r"/(?:api/jobs|d)/(?P<job>[^/]+)")
 _CHANGES_NO_JOB = re.compile(
     r"/login|/logout"
-    r"|/api/jobs|/api/runs|/api/runs/check"  # a new job or run, for which its route needs the role submit
+    r"|/api/jobs|/api/runs|/api/runs/check|/api/samples"  # something new; its route needs the role submit
     r"|/_nicegui_ws/.*"  # the pages' WebSocket, where a proxy makes it poll
     r"|/d/[^/]+/browse/image"  # an image to search with, kept in memory
 )

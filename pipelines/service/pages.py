@@ -5,7 +5,7 @@ their token may do. The form is made from the JSON schema of the spec: a new key
 """
 
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 import yaml
 from fastapi import APIRouter, Request
@@ -19,6 +19,7 @@ from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.login import login_routes
 from pipelines.service.ownership import check_may_change
 from pipelines.service.tokens import TokenStore
+from pipelines.service.train_page import TRAIN_LINK, train_values
 
 _SCRIPTS = Path(__file__).with_name("static")
 
@@ -26,6 +27,7 @@ _SCRIPTS = Path(__file__).with_name("static")
 def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: bool) -> APIRouter:
     """The routes of the pages. They are not part of the documented interface."""
     router = APIRouter(include_in_schema=False)
+    scripts = {path.stem for path in _SCRIPTS.glob("*.js")}
     router.include_router(login_routes(tokens, failures, https=https, home="/jobs"))
 
     @router.get("/")
@@ -46,17 +48,15 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
         return html_page(request, "jobs", who=who, may_submit=may_submit, login=who is not LOCAL, **form)
 
     @router.get("/train")
-    @router.get("/jobs/{dataset}/train")
-    def train_page(request: Request, dataset: str = "") -> Response:
+    @router.get(TRAIN_LINK)
+    def train_page(request: Request, dataset: str = "", copy: str = "") -> Response:
         who = principal_of(request)
-        if dataset:
-            jobs.check_has_dataset(dataset)
-        return html_page(request, "train", who=who, may_submit=who.may("submit"), dataset=dataset)
+        values = train_values(jobs, request.scope.get("root_path", ""), dataset, copy)
+        return html_page(request, "train", who=who, may_submit=who.may("submit"), **values)
 
     @router.get("/jobs/{run}/run.yaml")
     def run_file(run: str) -> Response:
-        if jobs.get(run).record.kind != "run":
-            raise JobError(404, f"{run} is no training run")
+        jobs.get_run(run)
         text = yaml.safe_dump(public(jobs.settings(run)), sort_keys=False, allow_unicode=True)
         return PlainTextResponse(text, headers={"Cache-Control": "no-store"})
 
@@ -65,7 +65,9 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
         return RedirectResponse("/service/jobs.js", 308)
 
     @router.get("/service/{name}.js")
-    def script(name: Literal["jobs", "train", "ask", "run", "upload", "words"]) -> Response:
+    def script(name: str) -> Response:
+        if name not in scripts:
+            raise JobError(404, f"there is no script called {name}")
         text = (_SCRIPTS / f"{name}.js").read_bytes()
         return Response(text, media_type="text/javascript", headers={"Cache-Control": "no-cache"})
 
@@ -74,9 +76,10 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
 
 def run_controls(jobs: Jobs, request: Request, run: str) -> str:
     """Return the HTML that the service adds to a run's page. Raises JobError(404)."""
+    who = principal_of(request)
     try:
-        check_may_change(jobs, principal_of(request), run)
+        check_may_change(jobs, who, run)
         may_change = True
     except JobError:
         may_change = False
-    return render(request, "run_controls", record=jobs.get(run).record, may_change=may_change)
+    return render(request, "run_controls", record=jobs.get(run).record, may_change=may_change, who=who)

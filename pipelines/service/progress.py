@@ -78,7 +78,7 @@ def progress_of(jobs: Jobs, job: str) -> ProgressOut:
         left_s=live.left_s if live else None,
         usage=live.usage if live else None,
         bottleneck=live.usage.advice() if live and live.usage else None,
-        kept=_kept(jobs, job) if state in ENDED and not is_run else None,
+        kept=_kept(jobs, job) if state in ENDED and found.record.kind == "job" else None,
         training=training_of(found.output, is_running=state == "running") if is_run else None,
     )
 

@@ -26,7 +26,7 @@ def next_to_start(
     Args:
         queued: jobs that wait.
         active: jobs that are starting, running or stopping.
-        limit: how many may be active. Runs do not count.
+        limit: how many may be active. Runs do not count, and samples are made one at a time.
         cpus, gpus: of the cluster.
     """
     return next((record for record, why in _obstacles(queued, active, limit, cpus, gpus) if why is None), None)
@@ -46,11 +46,14 @@ def _obstacles(
     """Yield the queued jobs in their order, each with what it waits for."""
     jobs = sorted(each.id for each in active if each.kind == "job")
     runs = [each for each in active if each.kind == "run"]
+    samples = [each.id for each in active if each.kind == "sample"]
     at_a_time = f"the service runs {limit} job{'s' if limit > 1 else ''} at a time"
     ahead_of: dict[str, str] = {}  # by kind
     for record in _in_line(queued, active):
         if record.kind == "job" and len(jobs) >= limit:
             yield record, f"waits for {' or '.join(jobs)} to end: {at_a_time}"
+        elif record.kind == "sample":  # it is short, so it overtakes; between two of them, the others get their turn
+            yield record, "waits for another sample to end" if samples else _lack(record, active, cpus, gpus)
         elif record.kind in ahead_of:
             yield record, f"waits behind {ahead_of[record.kind]}, whose turn is next"
         else:
@@ -70,9 +73,9 @@ def _in_line(queued: Sequence[Record], active: Sequence[Record]) -> list[Record]
 
 
 def _lack(record: Record, active: Sequence[Record], cpus: float, gpus: float) -> str | None:
-    """Say what is missing beside the active jobs, and who has it. Jobs can share a GPU, but not with a run."""
-    with_gpus = {each.id: each.gpus for each in active if each.gpus and "run" in (record.kind, each.kind)}
-    if record.gpus and (record.kind == "run" or with_gpus) and record.gpus > gpus - sum(with_gpus.values()):
+    """Say what is missing beside the active jobs, and who has it. Only jobs can share a GPU."""
+    with_gpus = {each.id: each.gpus for each in active if each.gpus and {record.kind, each.kind} != {"job"}}
+    if record.gpus and (record.kind != "job" or with_gpus) and record.gpus > gpus - sum(with_gpus.values()):
         return _shortage("GPUs", record.gpus, gpus, with_gpus)
     with_cpus = {each.id: each.cpus for each in active}
     if record.cpus > cpus - sum(with_cpus.values()) + _ROUNDING:

@@ -21,8 +21,8 @@ UPLOAD_LIMIT = 20 * 10**9
 """The bytes that one owner may upload, unless the operator says otherwise."""
 
 State = Literal["uploading", "queued", "starting", "running", "stopping", "succeeded", "failed", "cancelled"]
-Kind = Literal["job", "run"]
-Action = Literal["curate", "add", "score", "resume", "train"]
+Kind = Literal["job", "run", "sample"]
+Action = Literal["curate", "add", "score", "resume", "train", "sample"]
 ENDED: tuple[State, ...] = ("succeeded", "failed", "cancelled")
 _OF_A_TURN = ("action", "submitted", "started", "finished", "ended", "message")
 
@@ -33,7 +33,7 @@ class BadRecord(Exception):
 
 @dataclass(frozen=True)
 class Record:
-    """One job, or one training run.
+    """One job, one training run, or one sample of a run.
 
     Attributes:
         id: the name of its folder.
@@ -46,12 +46,12 @@ class Record:
         sources_done: of the dataset, or the saved steps of a run, when the last attempt began.
         ended: how it ended; None while it is queued or running.
         message: why it failed, or what happened last.
-        changes, decision: of `pipelines.spec.changes.Scoring`, where scores are added; None for a job that curates.
+        changes, decision, only: of `pipelines.spec.changes.Scoring`, where scores are added; else None.
         retry_failed: whether it was resumed to try all failed videos again.
         action: what it was last put into the queue for.
         history: the `_OF_A_TURN` of each earlier time in the queue, the oldest first.
         workers: of a run, as `clipmill train --workers` takes them.
-        reads: the jobs and runs whose folders a run reads.
+        reads: the jobs and runs whose folders a run reads; of a sample, its run.
     """
 
     id: str
@@ -79,6 +79,7 @@ class Record:
     gpus: float = 0.0
     workers: str | None = None
     reads: list[str] = field(default_factory=list)
+    only: str | None = None
 
     @property
     def ray_id(self) -> str:

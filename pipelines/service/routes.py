@@ -67,7 +67,7 @@ class JobOut(BaseModel):
     waits_for: str | None = Field(default=None, description="Why it is still in the queue, or has no workers yet.")
     action: Action = Field(default="curate", description="What it was last put into the queue for.")
     history: list[Turn] = Field(default=[], description="Its earlier times in the queue, the oldest first.")
-    kind: Kind = Field(default="job", description="A `job` curates, and a `run` trains.")
+    kind: Kind = Field(default="job", description="A `job` curates, and a `run` trains. A `sample` is not listed.")
     gpus: float = Field(default=0.0, description="The GPUs that it needs at least.")
     workers: str | None = Field(default=None, description="Of a run: a number, or LEAST:MOST.")
     reads: list[str] = Field(default=[], description="The jobs and runs whose folders a run reads.")

@@ -32,6 +32,7 @@ class RunOrder:
         workers, gpus: as for `clipmill train --ray`. Without `gpus`, it gets them if the cluster has any.
         changes: to the run file, each as KEY=VALUE.
         folder: the submitter's, for relative paths.
+        estimates: the check also estimates each stage's memory.
     """
 
     text: str
@@ -40,6 +41,7 @@ class RunOrder:
     gpus: bool | None = None
     changes: Sequence[str] = ()
     folder: str | None = None
+    estimates: bool = False
 
 
 class CheckedRun(NamedTuple):
@@ -52,6 +54,7 @@ class CheckedRun(NamedTuple):
     cpus: float
     gpus: float
     reads: list[str]
+    stages: Sequence[dict[str, Any]] = ()
 
     def applied_to(self, record: Record) -> Record:
         return record.but(kind="run", workers=self.workers, cpus=self.cpus, gpus=self.gpus, reads=self.reads)
@@ -114,17 +117,18 @@ def check_run(
     uses_gpus = all_gpus > 0 if order.gpus is None else order.gpus
     if uses_gpus and least > all_gpus:
         said = f"too few GPUs: the run has {least} workers, and the cluster has {all_gpus:g} GPUs"
-        raise JobError(422, f"{said}; lower --workers, or pass --no-gpus", {"workers": said})
+        raise JobError(422, f"{said}; use fewer workers, or no GPUs", {"workers": said})
     answer = ask_trainer(
         "check", text=yaml.safe_dump(data), roots=run_policy(policy, root).roots, datasets=root.url(),
-        folder=order.folder, nodes=nodes, ranks=most, gpus=uses_gpus,
+        folder=order.folder, nodes=nodes, ranks=most, gpus=uses_gpus, estimates=order.estimates,
     )  # fmt: skip
     cpus = least * answer["cores"]
     if cpus > all_cpus:
         said = f"too few CPUs: {least} workers need {cpus}, and the cluster has {all_cpus:g}"
-        raise JobError(422, f"{said}; lower --workers", {"workers": said})
+        raise JobError(422, f"{said}; use fewer workers", {"workers": said})
     reads = _folders_among(answer["places"], root)
-    return CheckedRun(name, answer["text"], answer["notes"], order.workers, cpus, least if uses_gpus else 0, reads)
+    gpus = least if uses_gpus else 0
+    return CheckedRun(name, answer["text"], answer["notes"], order.workers, cpus, gpus, reads, answer["stages"])
 
 
 def _worker_range(workers: str) -> tuple[int, int]:

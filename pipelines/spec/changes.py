@@ -17,14 +17,17 @@ _SECTIONS = ("scores", "models", "resources", "scorers")
 
 @dataclass(frozen=True)
 class Scoring:
-    """What `clipmill score` is told beside the dataset: its options `--set` and `--decision`."""
+    """What `clipmill score` is told beside the dataset: its options `--set`, `--decision` and `--only`."""
 
     changes: tuple[str, ...] = ()
     decision: str | None = None
+    only: str | None = None
 
     def arguments(self) -> list[str]:
         """The options again."""
-        return [f"--set={change}" for change in self.changes] + [f"--decision={self.decision}"] * bool(self.decision)
+        named = {"decision": self.decision, "only": self.only}
+        options = [f"--{name}={value}" for name, value in named.items() if value]
+        return [*(f"--set={change}" for change in self.changes), *options]
 
 
 def stored_job(dataset: str) -> dict[str, Any]:

@@ -60,6 +60,12 @@ class FakeRay(RayJobs):
         self.jobs.setdefault(id, RayJob(id, self.fate, output, "", None, driver=output.rpartition("/")[2]))
         return id
 
+    def submit_sample(self, folder, cpus, gpus, *, id, installed=False, environment={}) -> str:  # noqa: B006
+        self._there()
+        self.environments.append(environment)
+        self.jobs.setdefault(id, RayJob(id, self.fate, folder, "", None, driver=folder.rpartition("/")[2]))
+        return id
+
     def reservations(self) -> Mapping[str, Reservation]:
         self._there()
         return dict(self.reserved)

@@ -12,7 +12,7 @@ from model.data.buckets import sizes as bucket_sizes
 from model.families.svd.cost import Shape, estimate_memory, network_sizes, step_flops
 from model.families.svd.encode import frozen_parts
 from model.network.key_layouts import is_temporal
-from model.network.unet import UNetConfig
+from model.network.unet import UNetConfig, VideoUNet
 from model.tasks.video_model import VideoModel
 from model.training.run_file.config import ComputeConfig, StageConfig
 from model.training.step.costs import MemoryEstimate, NetworkSizes, StageCosts
@@ -45,18 +45,26 @@ class Workload(StageCosts):
         if stage.aspect_buckets and not buckets:
             possible = bucket_sizes(stage.height, stage.width, model.size_multiple, by_aspect=True)
             buckets = [Bucket(stage.frames, height, width) for height, width in possible]
-        factor = model.autoencoder.factor
+        frozen_bytes = sum(p.nbytes for part in frozen_parts(model, stage) for p in part.parameters())
+        is_learned = isinstance(model.autoencoder, KLAutoencoder)
+        return cls.of_parts(stage, model.unet, model.autoencoder.factor, frozen_bytes, is_learned, buckets)
+
+    @classmethod
+    def of_parts(
+        cls, stage: StageConfig, unet: VideoUNet, factor: int, frozen_bytes: int, has_learned_autoencoder: bool,
+        buckets: Sequence[Bucket],
+    ) -> Workload:  # fmt: skip
+        """The same without a whole model. The network needs no weights, and `factor` is the autoencoder's."""
         tokens = {"text_to_video": 77, "interpolation": 2}.get(stage.task, 1)
-        sizes = {name: p.numel() for name, p in model.unet.named_parameters()}
+        sizes = {name: p.numel() for name, p in unet.named_parameters()}
         trained = sum(size for name, size in sizes.items() if is_trained(stage, name))
-        frozen = [p for part in frozen_parts(model, stage) for p in part.parameters()]
         return cls(
             stage=stage,
-            network=model.unet.config,
+            network=unet.config,
             sample=Shape(1, stage.frames, stage.height // factor, stage.width // factor, tokens),
             trained_share=_LORA_SHARE if stage.lora is not None else trained / sum(sizes.values()),
-            frozen_bytes=sum(p.numel() * p.element_size() for p in frozen),
-            has_learned_autoencoder=isinstance(model.autoencoder, KLAutoencoder),
+            frozen_bytes=frozen_bytes,
+            has_learned_autoencoder=has_learned_autoencoder,
             buckets=tuple(buckets),
         )
 

@@ -35,7 +35,7 @@ from model.training.tools.trained_models import finished_model
 
 # These are starting points, which no run on published weights has tuned.
 _EPOCHS, _FEWEST_STEPS, _MOST_STEPS = 10, 500, 5000
-_VALIDATIONS = 10  # in a run
+_VALIDATIONS, _FEWEST_BETWEEN_VALIDATIONS = 10, 10  # in a run; steps
 _HELD_OUT_CLIPS = 8  # each costs four forward passes, and a step about three
 _COMMENTS = {
     "frames": "",
@@ -51,7 +51,10 @@ _COMMENTS = {
 """The keys of the stage that are written even with their default value."""
 
 
-def fine_tune(dataset: str, start: str, *, decision: str | None = None, all_weights: bool = False) -> Recipe:
+def fine_tune(
+    dataset: str, start: str, *, decision: str | None = None, all_weights: bool = False, steps: int | None = None,
+    global_batch: int = 1,
+) -> Recipe:  # fmt: skip
     """Return the run file.
 
     Args:
@@ -90,6 +93,8 @@ def fine_tune(dataset: str, start: str, *, decision: str | None = None, all_weig
             made.missing.append(shlex.join(["clipmill", "score", dataset, "--set", "models.profile=small"]))
             made.missing.append(shlex.join(["clipmill", "export", dataset, "--decision", name]))
             made.notes.append("the profile small writes drafts of captions; docs/captions.md has better models")
+    steps = steps or max(1, stage.steps // global_batch)
+    stage = replace(stage, steps=steps, global_batch=global_batch, warmup_steps=min(stage.warmup_steps, steps // 10))
     made.text = _run_file(stage, usual, {"family": family, "start": start}, shards)
     if not to_export:
         made.notes += _counts(redirected(parse_config(made.text)), usual.size_multiple, motion=motion)
@@ -147,7 +152,7 @@ def _nearest_rates(table: SampleTable, fps: float) -> tuple[float, float]:
 
 
 def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shards: str) -> str:
-    every = stage.steps // _VALIDATIONS
+    every = max(_FEWEST_BETWEEN_VALIDATIONS, stage.steps // _VALIDATIONS)
     head = {
         "output": f"runs/{stage.name}",
         "data": {"shards": [shards], "bad_sample": "replace"},

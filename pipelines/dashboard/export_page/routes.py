@@ -15,7 +15,6 @@ from curation.dataset.schema import CAPTIONS
 from curation.errors import CannotDecode
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.dashboard._browse_routes import _check_may_change
-from pipelines.dashboard._navigation import navigation
 from pipelines.dashboard._opened import FAULTS, opened_dataset
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset
@@ -24,6 +23,7 @@ from pipelines.dashboard.export_page._choices import Choices, command
 from pipelines.dashboard.export_page._preview import Preview, TooLarge
 from pipelines.dashboard.export_page._writing import Writing
 from pipelines.dashboard.files import check_parts
+from pipelines.dashboard.navigation import navigation
 from pipelines.dashboard.page import head
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_link

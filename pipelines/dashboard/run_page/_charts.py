@@ -64,6 +64,11 @@ def latest(columns: Columns) -> dict[str, float]:
     return found
 
 
+def latest_losses(run: RunFolder, stage: Stage) -> dict[str, float]:
+    """Return `latest` of a stage that no page follows. Raises OSError."""
+    return latest(Charts().columns(run, stage))
+
+
 def _thinned(steps: np.ndarray, values: np.ndarray) -> dict[str, Any]:
     width = -(-len(values) // _POINTS)
     padded = np.pad(values, (0, -len(values) % width), constant_values=-np.inf)

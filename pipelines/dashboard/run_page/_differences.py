@@ -1,7 +1,7 @@
 """A run's data, and how two runs differ in their run files and their clips."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -49,9 +49,23 @@ def data_rows(run: RunFolder, datasets: Registry) -> list[DataRow]:
 def run_file_differences(own: RunFolder, other: RunFolder) -> list[Difference]:
     """Return the keys that differ, in the order of the files. Raises OSError."""
     common = min(len(own.stages), len(other.stages))
-    first, second = _by_key(own, common), _by_key(other, common)
-    found = (Difference(key, first.get(key, "–"), second.get(key, "–")) for key in first | second)
-    return [each for each in found if each.own != each.other]
+    return [Difference(key, *values) for key, values in _differing([own.config, other.config], common).items()]
+
+
+def differing_settings(run_files: Sequence[dict[str, Any]]) -> dict[str, list[str]]:
+    """Return each key in which these run files differ, with its value in each. An empty one has no say."""
+    common = min((len(each["stages"]) for each in run_files if "stages" in each), default=0)
+    found = _differing(run_files, common)
+    if any(len(each.get("stages", ())) > 1 for each in run_files):
+        return found
+    return {key.removeprefix("stage 1: "): values for key, values in found.items()}
+
+
+def _differing(run_files: Sequence[dict[str, Any]], common_stages: int) -> dict[str, list[str]]:
+    settings = [_by_key(each, common_stages) for each in run_files]
+    keys = dict.fromkeys(key for each in settings for key in each)
+    differing = [key for key in keys if len({each.get(key) for each in settings if each}) > 1]
+    return {key: [each.get(key, "–") for each in settings] for key in differing}
 
 
 def clip_overlap(own: RunFolder, other: RunFolder, stage: Stage) -> Overlap | None:
@@ -66,14 +80,14 @@ def clip_overlap(own: RunFolder, other: RunFolder, stage: Stage) -> Overlap | No
     return Overlap(len(first & second), len(first - second), len(second - first))
 
 
-def _by_key(run: RunFolder, common_stages: int) -> dict[str, str]:
-    """A stage that the other run lacks is only named."""
-    found = dict(_flat({key: value for key, value in run.config.items() if key not in ("output", "stages")}))
-    for stage, keys in zip(run.stages, run.config.get("stages", ()), strict=True):
-        if stage.number <= common_stages:
-            found.update(_flat(keys, f"stage {stage.number}: "))
+def _by_key(run_file: dict[str, Any], common_stages: int) -> dict[str, str]:
+    """A stage that another run lacks is only named."""
+    found = dict(_flat({key: value for key, value in run_file.items() if key not in ("output", "stages")}))
+    for number, keys in enumerate(run_file.get("stages", ()), start=1):
+        if number <= common_stages:
+            found.update(_flat(keys, f"stage {number}: "))
         else:
-            found[f"stage {stage.number}"] = stage.name
+            found[f"stage {number}"] = str(keys["name"])
     return found
 
 

@@ -78,10 +78,16 @@ def _state(
     if changes and dataset.storage.modified_at(f"edits/{changes[-1].number:08d}.parquet") > written_at:
         return "maybe behind", "Clips were edited since, so captions, trims or crops may differ."
     is_large = record["clips"]["candidates"] > _COMPARED_UP_TO
+    if not is_large and _scored_at(dataset) > written_at:
+        return "maybe behind", "The clips were scored since, so captions or scores may differ."
     if is_large and dataset.storage.modified_at(f"decisions/{versions.name}.parquet") > written_at:
         return "maybe behind", "The decision was saved again since, and keeps as many clips."
     failed = sum(index.get("errors", 0) for index in listing.values())
     return "current", f"{clip_count(failed)} could not be exported; see errors.parquet there." if failed else ""
+
+
+def _scored_at(dataset: Dataset) -> float:
+    return max((dataset.storage.modified_at(f"clips/{name}") for name in dataset.storage.list("clips")), default=0.0)
 
 
 def _difference(dataset: Dataset, versions: Versions, listing: Listing, record: dict[str, Any]) -> str:

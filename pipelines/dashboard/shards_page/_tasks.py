@@ -2,33 +2,42 @@
 
 from typing import Any
 
+from curation.advice import split_advice
 from curation.dataset.shard_listing import entries
 from curation.dataset.versions import Versions
-from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.words.formatting import clip_count
-from pipelines.dashboard._scoring import without_advice
+from pipelines.dashboard._offers import offer
 from pipelines.dashboard._task import Task
+from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.export_dialog import Export, exported_words
+from pipelines.dashboard.shards_page._held_out import hold_out
 from pipelines.export.shards.named_versions import keep_version
 
 
 class WritingShards(Task):
-    """The export that Decide's button also runs."""
+    """The export that Decide's button also runs. With `holds_out`, the decision first gets a validation split."""
 
-    def __init__(self, dataset: Dataset, name: str) -> None:
-        self._export = Export(dataset, name, on_progress=self._note)
+    def __init__(self, data: OpenDataset, name: str, link: str, *, holds_out: bool, codec: str | None) -> None:
+        self._data, self._link, self._holds_out = data, link, holds_out
+        self._export = Export(data.dataset, name, on_progress=self._note, codec=codec)
         super().__init__()
 
     def _work(self) -> dict[str, Any]:
+        if self._holds_out:
+            self._export.check_job_has_ended()
+            hold_out(self._data, self._export.name)
         made = self._export.write()
         message = exported_words(self._export.dataset, self._export.name, made)
-        notes = [without_advice(warning) for warning in made.get("warnings", ())]
         return {
             "message": message,
             "failed": bool(made["errors"]) or not made["clips"],
-            "notes": [note for note, _ in notes],
-            "stale": self._export.name if any(action for _, action in notes) else None,
+            "export": self._export.name,
+            "notes": [self._note_of(warning) for warning in made.get("warnings", ())],
         }
+
+    def _note_of(self, warning: str) -> dict[str, Any]:
+        fact, remedy = split_advice(warning)
+        return {"text": fact, "remedy": remedy, "offer": offer(remedy, self._link, self._export.name)}
 
 
 class Keeping(Task):

@@ -5,7 +5,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
 from fastapi import APIRouter, HTTPException, Request
 from fastapi.responses import HTMLResponse
@@ -16,17 +16,19 @@ from curation.url_secrets import public
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.words.formatting import size
 from pipelines.dashboard._browse_routes import _check_may_change
-from pipelines.dashboard._navigation import navigation
 from pipelines.dashboard._opened import opened_dataset
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._task import Task
 from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.navigation import navigation
 from pipelines.dashboard.page import head
 from pipelines.dashboard.registry import ListedRun, Registry, Runs, real_place
 from pipelines.dashboard.run_page.folder import DataVersion, RunFolder
 from pipelines.dashboard.shards_page._exports import export_rows
+from pipelines.dashboard.shards_page._held_out import proposal
 from pipelines.dashboard.shards_page._tasks import Keeping, WritingShards
 from pipelines.dashboard.static_files import static_link
+from pipelines.dashboard.view import read_view
 from pipelines.export.shards.named_versions import release_version
 from pipelines.report import figures
 
@@ -35,6 +37,11 @@ log = logging.getLogger("clipmill.export")
 
 class _Export(BaseModel):
     export: str
+
+
+class _Writing(_Export):
+    hold_out: bool = False
+    codec: Literal["h264"] | None = None
 
 
 class _Hold(_Export):
@@ -93,17 +100,41 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
         )
         return {"html": html}
 
+    @router.get("/readiness")
+    def readiness(request: Request, name: str, decision: str = "") -> dict[str, Any]:
+        """What the form for a run must do before it can use a decision's shards."""
+        with opened(name) as data:
+            data.refresh()
+            view = read_view(data, {"decision": decision})
+            if view.recorded is None or not view.recorded["clips"]["kept"]:
+                raise HTTPException(409, "No clip is kept yet. Save filters that keep some on the page Decide.")
+            rows = export_rows(data.dataset, data.snapshot.edits.refresh().changes)
+            row = next(each for each in rows if each.name == view.saved)
+            held_out, videos = proposal(data, view)
+        return {
+            "decisions": [each.name for each in rows if each.record and each.record["clips"]["kept"]],
+            "decision": row.name,
+            "state": row.state,
+            "why": public(row.why),
+            "isComplete": row.is_complete,
+            "isWriting": name in tasks and tasks[name].is_running,
+            "heldOut": held_out,
+            "videos": videos,
+            "mayChange": request.scope.get("may_change", True),
+        }
+
     @router.get("/task")
     def task(name: str) -> dict[str, Any]:
         return dict(public(tasks[name].status)) if name in tasks else {}
 
     @router.post("/write")
-    def write(request: Request, name: str, asked: _Export) -> dict[str, Any]:
+    def write(request: Request, name: str, asked: _Writing) -> dict[str, Any]:
         _check_may_change(request)
         with opened(name) as data:
             if asked.export not in data.decisions():
                 raise HTTPException(404, f"there is no decision called {asked.export}")
-        return start(name, lambda: WritingShards(data.dataset, asked.export))
+        link = f"{base}/d/{name}"
+        return start(name, lambda: WritingShards(data, asked.export, link, holds_out=asked.hold_out, codec=asked.codec))
 
     @router.post("/keep")
     def keep(request: Request, name: str, asked: _Hold) -> dict[str, Any]:

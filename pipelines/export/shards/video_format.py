@@ -6,6 +6,7 @@ from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
 
+from curation.advice import Advised
 from curation.clips.delivery import AS_STORED, OutputFormat, Size
 from curation.dataset.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
@@ -97,4 +98,4 @@ def codec_warnings(codecs: Counter[str], dataset: str, name: str) -> list[str]:
     listed = ", ".join(f"{clips:,} {codec}" for codec, clips in sorted(codecs.items(), key=str))
     risk = "decord and OpenCV often cannot read AV1" if "av1" in codecs else "not every reader decodes all of these"
     way_out = f"clipmill export {shlex.quote(dataset)} --decision {shlex.quote(name)} --codec h264"
-    return [f"the shards' clips are {listed}; {risk}. For one codec: {way_out}"]
+    return [Advised(f"the shards' clips are {listed}; {risk}", f". For one codec: {way_out}", "h264")]

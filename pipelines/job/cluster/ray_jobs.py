@@ -36,6 +36,7 @@ PACKAGES = ("clipmill", "curation", "workers", "pipelines", "model")
 DEFAULT_ADDRESS = "http://127.0.0.1:8265"
 _CLIPMILL = "exec python -P -m pipelines.cli"  # not from the current folder; a name that all releases know
 _CURATE = f"{_CLIPMILL} curate"
+_SAMPLER = "model.commands.sample_pair"
 _NOBODY = "nobody answers there; `clipmill cluster` starts Ray on this machine"
 _UPLOAD_LOGGERS = ("ray.dashboard.modules.dashboard_sdk", "ray._private.runtime_env.packaging")
 _COMMAND_BYTES = 100_000
@@ -214,6 +215,14 @@ class RayJobs:
         command = f"{_CLIPMILL} {shlex.join(['train', 'run', path, *options])}"
         environment = {"RAY_JOB_STOP_WAIT_TIME_S": str(_SAVING_S), **environment}
         return self._start(command, output, files, _our_code(installed), id, environment)
+
+    def submit_sample(
+        self, folder: str, cpus: float, gpus: float, *, id: str, installed: bool = False,
+        environment: Mapping[str, str] = _NOTHING,
+    ) -> str:  # fmt: skip
+        """Have the sample that is ordered in this folder made, by one worker with so many CPUs and GPUs."""
+        command = f"exec python -P -m {_SAMPLER} {shlex.quote(folder)} {cpus:g} {gpus:g}"
+        return self._start(command, folder, {}, _our_code(installed), id, environment)
 
     def _start(
         self, command: str, output: str, files: Mapping[str, str], code: Sequence[Path], id: str | None,

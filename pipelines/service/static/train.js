@@ -1,58 +1,123 @@
-// The form for a new training run: a recipe for the shards that its link names, which can be edited, checked and queued.
-import {ask, ROOT} from "./ask.js";
+// The form for a new training run. Its fields make a run file, whose check fills the table; Start queues that file.
+import {ask, askText, ROOT} from "./ask.js";
+import {clearPlan, showPlan} from "./plan.js";
+import {offerPreparing, prepare, readiness} from "./prepare.js";
 
-const form = document.getElementById("run"), said = document.getElementById("said");
-const {size, text, workers, gpus} = form.elements;
-let recipe = {run_file: "", size: null};
+const form = document.getElementById("run"), said = document.getElementById("said"), query = new URLSearchParams(location.search);
+const {decision, start, folder, weights, steps, text, workers, gpus, "submit-run": submit} = form.elements;
+const name = document.getElementById("name"), {dataset, copy} = form.dataset, hold = query.get("hold");
+const PAPER_SIZES = ["mini", "tiny", "full"];
+let recipe = {query: null, text: ""}, isPlanning = false, isOutdated = false, trouble = "";
 
-function showNotes(notes) {
-  document.getElementById("notes").replaceChildren(...notes.map(note => Object.assign(document.createElement("li"), {textContent: note})));
+const say = (message, isBad) => Object.assign(said, {className: isBad ? "said bad" : "said", textContent: message});
+const show = (field, isShown) => { field.parentElement.hidden = !isShown; };
+
+function order() {
+  const changed = [...form.querySelectorAll("[data-key]")].filter(field => field.value);
+  // YAML reads 1e-5 as a text.
+  const changes = changed.map(field => `${field.dataset.key}=${field.valueAsNumber.toLocaleString("en", {useGrouping: false, maximumFractionDigits: 20})}`);
+  return {run_file: text.value, name: name.value.trim() || null, workers: workers.value, gpus: JSON.parse(gpus.value), changes};
 }
 
-// The form is locked while the service works, so that an answer never meets a text that has changed since.
-async function work(waiting, request) {
-  Object.assign(said, {className: "said", textContent: waiting});
-  showNotes([]);
-  for (const field of form.elements) field.disabled = true;
-  try {
-    said.textContent = await request();
-  } catch (error) {
-    Object.assign(said, {className: "said bad", textContent: error.message});
+// Returns null until a model is chosen.
+function recipeQuery() {
+  const wanted = {...decision.value && {export: decision.value}, ...hold && {hold}};
+  if (PAPER_SIZES.includes(start.value)) return String(new URLSearchParams({...wanted, size: start.value}));
+  const model = start.value === "other" ? folder.value.trim() : start.value;
+  const choices = {start: model, all_weights: weights.value === "all", global_batch: workers.value.split(":").at(-1), ...steps.value && {steps: steps.value}};
+  return model ? String(new URLSearchParams({...wanted, ...choices})) : null;
+}
+
+// A kept version of the shards is used as it is.
+async function clipsAreReady() {
+  const wanted = decision.value || query.get("export") || query.get("decision") || "";
+  if (hold) {
+    decision.replaceChildren(new Option(wanted));
+    return true;
   }
-  for (const field of form.elements) field.disabled = false;
+  const found = await readiness(wanted);
+  decision.replaceChildren(...found.decisions.map(each => new Option(each, each, false, each === found.decision)));
+  show(decision, found.decisions.length > 1);
+  if (!found.isWriting) return offerPreparing(found);
+  await prepare();
+  return clipsAreReady();
 }
 
 async function fillIn() {
-  const query = new URLSearchParams([...new URLSearchParams(location.search)].filter(([key, value]) => value && ["export", "hold"].includes(key)));
-  query.set("size", size.value);
-  recipe = {...await ask("GET", `/api/jobs/${form.dataset.dataset}/recipe?${query}`), size: size.value};
-  text.value = recipe.run_file;
-  showNotes(recipe.notes);
-  return "";
-}
-
-async function send(isCheck) {
-  const run = {run_file: text.value, workers: workers.value, gpus: JSON.parse(gpus.value)};
-  if (!isCheck) {
-    const {id} = await ask("POST", "/api/runs", run);
-    location.assign(`${ROOT}/r/${id}`);
-    return `${id} is in the queue.`;
+  const wanted = recipeQuery();
+  if (wanted === recipe.query) return;
+  if (text.value !== recipe.text && !confirm("Replace the run file that you have edited?")) {
+    recipe.query = wanted;
+    return;
   }
-  const checked = await ask("POST", "/api/runs/check", run);
-  showNotes(checked.notes);
-  return `${checked.name} can be started. CPUs: ${checked.cpus}, GPUs: ${checked.gpus}.`;
+  say("Fitting the run to the clips …");
+  recipe = {query: null, text: ""};
+  text.value = "";
+  if (wanted) recipe = {query: wanted, text: (await ask("GET", `/api/jobs/${dataset}/recipe?${wanted}`)).run_file};
+  text.value = recipe.text;
 }
 
-form.addEventListener("submit", event => {
+async function planOnce() {
+  if (start) {
+    show(folder, start.value === "other");
+    for (const field of [weights, steps]) show(field, !PAPER_SIZES.includes(start.value));
+    say("Looking at the clips …");
+    if (!await clipsAreReady()) return false;
+    await fillIn();
+  } else if (copy && !text.value) {
+    text.value = await askText(`/jobs/${copy}/run.yaml`);
+  }
+  if (!text.value.trim() || isOutdated) return false;
+  say("Checking the run …");
+  const checked = await ask("POST", "/api/runs/check", order());
+  if (!isOutdated) showPlan(checked, dataset, decision?.value ?? "");
+  return true;
+}
+
+// Each check costs the service a process, so changes that come meanwhile wait for it, and then count as one.
+async function plan() {
+  submit.disabled = isOutdated = true;
+  clearPlan();
+  if (isPlanning) return;
+  isPlanning = true;
+  while (isOutdated) {
+    isOutdated = false;
+    try {
+      const isReady = form.reportValidity() && await planOnce();
+      submit.disabled = !isReady || isOutdated;
+      say(trouble, true);
+    } catch (error) {
+      say(error.message, true);
+    }
+  }
+  isPlanning = false;
+}
+
+form.addEventListener("change", ({target}) => {
+  if (target.id === "dataset") location.assign(`${ROOT}/jobs/${target.value}/train`);
+  else if (target !== name || submit.disabled) plan();
+});
+document.getElementById("check").onclick = plan;
+
+document.getElementById("prepare").onclick = async () => {
+  say("");
+  const {failed, message} = await prepare(decision.value).catch(error => ({failed: true, message: error.message}));
+  trouble = failed ? message : "";
+  recipe.query = null;
+  plan();
+};
+
+form.addEventListener("submit", async event => {
   event.preventDefault();
-  work("Checking the run file and its shards …", () => send(event.submitter.value === "check"));
+  submit.disabled = true;
+  say("Putting it into the queue …");
+  try {
+    const {id} = await ask("POST", "/api/runs", order());
+    location.assign(`${ROOT}/r/${id}`);
+  } catch (error) {
+    say(error.message, true);
+    submit.disabled = false;
+  }
 });
 
-if (size) {
-  const fit = () => work("Fitting the recipe to the clips …", fillIn);
-  size.addEventListener("change", () => {
-    if (text.value === recipe.run_file || confirm("Replace the run file that you have edited?")) fit();
-    else size.value = recipe.size ?? size.value;
-  });
-  fit();
-}
+plan();

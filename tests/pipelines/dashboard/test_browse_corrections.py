@@ -277,8 +277,14 @@ def test_only_kept_clips_are_captioned_and_corrected_ones_are_scored_again(page:
 def test_a_scoring_job_that_fails_says_why(page: Page, out: Path) -> None:
     page.keyboard.type("[..i")
     (out / "job.yaml").write_text((out / "job.yaml").read_text() + "colour: red\n")
+    page.get_by_role("button", name="Score again").wait_for()
+    reloads = []
+    page.route("**/browse/clips?*request_id*", lambda route: reloads.append(route), times=1)
     page.get_by_role("button", name="Score again").click()
     expect(page.locator("#toast")).to_contain_text(re.compile("scoring failed: .*colour"))
+    page.wait_for_timeout(1000)  # so long a reload would be announced, in the message's place
+    reloads[0].continue_()
+    expect(page.locator("#toast")).to_contain_text("scoring failed")
     assert page.evaluate("document.onpointermove !== null"), "the message waits until somebody is there"
     expect(page.get_by_role("button", name="Score again")).to_be_visible()
 

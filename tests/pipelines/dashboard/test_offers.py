@@ -1,15 +1,18 @@
 """What a page offers in place of a command, and what two pages must count alike."""
 
+import pickle
 from collections import Counter
 from pathlib import Path
+from unittest.mock import Mock, call
 
 import pytest
 
+from curation.advice import split_advice
 from curation.decisions.flawed_captions import unrepaired_warning
 from curation.decisions.stale import stale_words
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decide
-from pipelines.dashboard._scoring import for_queue, without_advice
+from pipelines.dashboard._scoring import enqueue
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.statistics_page import _overview, read_statistics
 from pipelines.dashboard.view import read_view
@@ -19,21 +22,29 @@ from tests.synthetic import make_dataset
 
 def test_only_advice_that_a_page_can_follow_is_replaced() -> None:
     (stale,) = stale_words(1, Counter(text_area=1), "/my data/out", "default")
-    words, action = without_advice(stale)
-    assert (words.endswith("(text_area)"), action) == (True, "rescore")
-    for other in (*stale_words(1, Counter(own=1), "out", "default"), *unrepaired_warning(2, "out", "default")):
-        assert without_advice(other) == (other, None)
+    assert stale.endswith("update them with `clipmill score '/my data/out' --decision default`")
+    words, remedy = split_advice(pickle.loads(pickle.dumps(DatasetError(stale))))
+    assert (words.endswith("(text_area)"), remedy) == (True, "rescore")
+    assert split_advice(*unrepaired_warning(2, "out", "default"))[1] == "recaption"
+    (other,) = stale_words(1, Counter(own=1), "out", "default")
+    assert split_advice(other) == (other, None)
 
 
 def test_the_service_is_asked_for_what_the_command_would_do(tmp_path: Path) -> None:
     dataset = Dataset(make_dataset(tmp_path / "out", clips=1, media=False))
-    assert for_queue(dataset, "mine", "rescore") == Scoring((), "mine")
-    captions = for_queue(dataset, "mine", "caption")
+    queue = Mock()
+    for action in ("rescore", "score", "complete", "short", "caption"):
+        enqueue(queue, "out", dataset, "mine", action)
+    assert queue.mock_calls[:-1] == [
+        call.score("out", Scoring((), "mine")),
+        call.score("out", Scoring((), "mine", "corrected")),
+        call.score("out", Scoring()),
+        call.lower_minimum("out", 1.0),
+    ]
+    captions = queue.score.call_args.args[1]
     assert (captions.decision, captions.changes[0].startswith("models.roles.caption_")) == ("mine", True)
     with pytest.raises(DatasetError, match="save these rules"):
-        for_queue(dataset, None, "caption")
-    with pytest.raises(DatasetError, match="cannot add short shots"):
-        for_queue(dataset, "mine", "short")
+        enqueue(queue, "out", dataset, None, "caption")
 
 
 def test_a_rule_on_a_label_that_no_clip_has_counts_as_dropping_nothing(tmp_path: Path) -> None:

@@ -76,8 +76,10 @@ class Proxied:
 
 
 @contextmanager
-def behind_nginx(folder: Path, arguments: Sequence[object], *, like_jupyter: bool = False) -> Iterator[Proxied]:
-    """Run `clipmill ARGUMENTS` with a Ray that runs nothing.
+def behind_nginx(
+    folder: Path, arguments: Sequence[object], *, like_jupyter: bool = False, has_ray: bool = False
+) -> Iterator[Proxied]:
+    """Run `clipmill ARGUMENTS`. Unless it `has_ray`, it gets one that runs nothing.
 
     Args:
         like_jupyter: the proxy removes the path and names it in a header. It also keeps the host name to itself.
@@ -104,7 +106,8 @@ def behind_nginx(folder: Path, arguments: Sequence[object], *, like_jupyter: boo
     store = TokenStore(folder / "tokens.json")
     tokens = {role: store.make(role, role) for role in ("read", "submit", "admin")}
     url = f"https://127.0.0.1:{outer}/clipmill"
-    command = [sys.executable, "-c", _WITH_FAKE_RAY, *arguments, "--port", inner, "--public-url", url]
+    program = ["-m", "pipelines.commands.main"] if has_ray else ["-c", _WITH_FAKE_RAY]
+    command = [sys.executable, *program, *arguments, "--port", inner, "--public-url", url]
     with (
         _listening(command, inner, CLIPMILL_TOKENS=str(store.path)) as pid,
         _listening([nginx, "-p", folder, "-c", folder / "nginx.conf"], outer),

@@ -54,6 +54,7 @@ OPERATIONS = [
     ("GET", "/api/cluster"), ("GET", "/api/queue"), ("POST", "/api/queue/pause"), ("POST", "/api/queue/resume"),
     ("POST", "/api/runs"), ("POST", "/api/runs/check"), ("GET", "/api/jobs/{job}/recipe"),
     ("POST", "/api/jobs/{job}/uploads/check"), ("PUT", "/api/jobs/{job}/uploads"),
+    ("POST", "/api/samples"), ("GET", "/api/samples"),
 ]  # fmt: skip
 
 

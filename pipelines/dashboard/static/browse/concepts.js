@@ -111,6 +111,7 @@ function askConceptName() {
       $("concept-problem").textContent = answer.message;
       return;
     }
+    if (answer.queuedAt) return location.assign(answer.queuedAt);
     if (answer.offer) {
       action = "embed";
       $("concept-problem").textContent = answer.offer;

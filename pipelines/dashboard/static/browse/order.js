@@ -1,7 +1,7 @@
 // Actions run in the order in which they were asked for, also where one of them waits for the server.
 import { $ } from "../dom.js";
 import { SETTINGS } from "../settings.js";
-import { toast } from "./toast.js";
+import { toast, waitsToBeSeen } from "./toast.js";
 import { capitalized } from "./words.js";
 
 const WAITING = "waiting for the dashboard …", WAITING_NOTICE_MS = 700;
@@ -13,7 +13,8 @@ export async function inOrder(act, { text, outlastsFailure = false } = {}) {
   if (steps.length > 1) return drawHolding();
   const message = () => $("toast").firstElementChild.textContent, before = message();
   const slow = setTimeout(() => {
-    if (message() === before && !steps[0].waitsForKeys) toast(WAITING); // it must not replace a step's own answer
+    // It must replace neither a step's own answer, nor how a job has ended.
+    if (message() === before && !steps[0].waitsForKeys && !waitsToBeSeen()) toast(WAITING);
   }, WAITING_NOTICE_MS);
   while (steps.length) {
     const step = steps[0];

@@ -1,12 +1,12 @@
 // The Browse page's offers to caption the kept clips that have no caption, to score corrected clips again, and to add short shots.
 import { $ } from "../dom.js";
 import { params, request, setParams } from "./links.js";
+import { OFFERS } from "./offers.js";
 import { allowed, settled } from "./saving.js";
 import { toast } from "./toast.js";
 import { reload } from "./view.js";
 import { count } from "./words.js";
 
-const OFFERS = { caption: "Caption the kept clips", score: "Score the corrected clips", short: "Add the short shots", embed: "Compute embeddings", rescore: "Update the scores" };
 const SCORING_POLL_MS = 1500;
 let scoring = null, scoringTimer;
 let nextView = null; // the parameters of the view that waits for the running job

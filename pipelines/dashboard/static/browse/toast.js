@@ -3,6 +3,8 @@ import { $ } from "../dom.js";
 
 let toastTimer;
 
+export const waitsToBeSeen = () => document.onpointermove !== null;
+
 // With `untilSeen` it stays until the pointer moves: whoever started a long job may be away when it ends.
 export function toast(message, { bad = false, undo = false, untilSeen = false } = {}) {
   $("toast").hidden = false;

@@ -5,6 +5,7 @@ import { emit } from "./events.js";
 import { hideInspector, openById, openClip } from "./inspector.js";
 import { decisionParams, isReview, isSearch, params, setParams } from "./links.js";
 import { longRequest } from "./long-request.js";
+import { offerLink } from "./offers.js";
 import { inOrder } from "./order.js";
 import { clearPages, fetchPage, generation, newGeneration, reach, show, update } from "./pages.js";
 import { newScope, settled } from "./saving.js";
@@ -48,7 +49,7 @@ export async function load({ stay = false } = {}) {
     $("count").textContent = $("notes").textContent = "";
     $("timeline").hidden = true;
     emit("failed");
-    $("empty").append(" ", element("a", { href: location.pathname }, "Reset the view"));
+    $("empty").append(...offerLink(answer.data?.offer), " ", element("a", { href: location.pathname }, "Reset the view"));
     return;
   }
   show(answer, 0);
@@ -84,7 +85,7 @@ export function reload() {
 export function drawSummary() {
   $("export").href = `${SETTINGS.link}/export?${decisionParams()}`;
   $("count").textContent = `${view.total < view.all ? `${count(view.total)} of ` : ""}${clipsWord(view.all)} · ${view.duration}`;
-  $("notes").textContent = view.notes.join("; ");
+  $("notes").replaceChildren(view.notes.join("; "), ...offerLink(view.offer));
   $("without-clips").hidden = !view.without_clips;
   $("without-clips").textContent = `${count(view.without_clips)} video${view.without_clips === 1 ? "" : "s"} gave no clip`;
   const decisions = view.decisions.map((name) => [name, `Decision: ${name}`]);

@@ -18,11 +18,16 @@ async function request(path, body) {
 
 const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
 
-// `stale` names a decision whose scores Browse can update.
-function say({ message, failed, notes, stale }) {
-  $("outcome").replaceChildren(element("b", {}, message ?? ""), ...(notes ?? []).map((note) => element("p", {}, ...withCode(note))));
-  const query = new URLSearchParams({ decision: stale, offer: "rescore" });
-  if (stale) $("outcome").append(element("a", { className: "button changes", href: `${SETTINGS.link}/browse?${query}` }, "Update the scores"));
+function noteOf({ text, remedy, offer }, name) {
+  const note = element("p", {}, ...withCode(text), " ");
+  const writeAgain = () => request("write", { export: name, codec: remedy }).then(follow).catch(complain);
+  if (offer) note.append(element("a", { className: "button changes", href: offer.href }, offer.title));
+  if (remedy === "h264") note.append(element("button", { className: "changes", onclick: writeAgain }, "Write all as H.264"));
+  return note;
+}
+
+function say({ message, failed, notes, export: name }) {
+  $("outcome").replaceChildren(element("b", {}, message ?? ""), ...(notes ?? []).map((note) => noteOf(note, name)));
   $("outcome").classList.toggle("bad", Boolean(failed));
   $("outcome").hidden = !message;
   if (message) $("outcome").scrollIntoView({ block: "nearest" });

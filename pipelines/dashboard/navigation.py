@@ -13,6 +13,11 @@ STEPS = {
 
 def navigation(registry: Registry, name: str, here: str, base: str, home: str) -> str:
     """Return the HTML for the page `here`. It leads to all datasets if that page has a name, or there are several."""
-    home = home or ("Datasets" if len(registry) > 1 else "")
+    return links(name, here, base, home or ("Datasets" if len(registry) > 1 else ""), registry.train_link)
+
+
+def links(name: str, here: str, base: str, home: str, train_link: str) -> str:
+    """Return the same HTML without a registry. With a `train_link`, Train is the last step."""
     template = figures.environment().get_template("dashboard/navigation.html.j2")
-    return template.render(steps=STEPS, base=base, name=name, here=here, home=home)
+    train = train_link.format(dataset=name)
+    return template.render(steps=STEPS, base=base, name=name, here=here, home=home, train=train)

@@ -1,0 +1,39 @@
+"""The folder of a sample that was asked for on a run's page. The service writes the order, and a worker the videos."""
+
+import json
+from dataclasses import asdict, dataclass
+
+from curation.dataset.storage import Storage
+from curation.stored_records import parse_record
+
+ORDER = "sample.json"
+IMAGE = "image"
+TRAINED, START = "trained.mp4", "start.mp4"
+NO_START = "no-start.txt"
+"""It says why the starting model has made no video."""
+
+
+@dataclass(frozen=True)
+class SampleOrder:
+    """What to sample. Without a `prompt`, the video starts from the file `IMAGE`.
+
+    Attributes:
+        output: of the run.
+        stage: its number, from 1.
+        step: up to which the stage had been trained when the sample was asked for.
+    """
+
+    output: str
+    stage: int
+    stage_name: str
+    step: int
+    seed: int
+    prompt: str | None = None
+
+    def write(self, folder: Storage) -> None:
+        folder.write(ORDER, json.dumps(asdict(self), indent=1).encode())
+
+    @classmethod
+    def read(cls, folder: Storage) -> "SampleOrder":
+        """Raises OSError."""
+        return parse_record(cls, folder.read(ORDER), folder.url(ORDER))

@@ -1,0 +1,85 @@
+"""The service's samples: one video of a finished stage, and one of the model that it started from, with the same seed.
+
+    python -m model.commands.sample_pair FOLDER CPUS GPUS
+
+The driver asks Ray for a placement group, because running jobs make room for those. Only the worker loads PyTorch.
+"""
+
+import sys
+from functools import partial
+from pathlib import Path
+
+from curation.cluster.connection import cluster
+from curation.dataset.storage import Storage
+from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder
+
+
+def write_pair(folder: str) -> str | None:
+    """Write the videos of the order in this folder. Return why the trained model has made none, if so."""
+    from model.training.launch.failures import OWN_ERRORS
+
+    try:
+        _write_pair(Path(folder), SampleOrder.read(Storage(folder)))
+    except (*OWN_ERRORS, ValueError, OSError) as error:
+        return " ".join(str(error).split())
+    return None
+
+
+def _write_pair(folder: Path, order: SampleOrder) -> None:
+    import torch
+
+    from model.api import sample
+    from model.errors import SamplingError
+    from model.network._device import default_device
+    from model.training.checkpoints.results import MODEL
+    from model.training.run import stage_folder
+    from model.training.run_file.config_file import load_config
+    from model.training.run_file.untrusted import check_model_files
+
+    config = load_config(f"{order.output}/config.yaml")
+    check_model_files(config)
+    stage = config.stages[order.stage - 1]
+    sample_of = partial(
+        sample,
+        prompt=order.prompt,
+        image=folder / IMAGE if order.prompt is None else None,
+        frames=stage.frames,
+        size=(stage.width, stage.height),
+        seed=order.seed,
+        dtype=torch.bfloat16 if default_device().type == "cuda" else torch.float32,
+    )
+    sample_of(str(stage_folder(config, order.stage)), output=folder / TRAINED)
+
+    start = config.model.start
+    for number, earlier in enumerate(config.stages[: order.stage - 1], start=1):
+        if earlier.lora is None:
+            start = str(stage_folder(config, number) / MODEL)
+    if start == "random":
+        (folder / NO_START).write_text("This stage began with random weights.")
+        return
+    try:
+        sample_of(start, output=folder / START)
+    except (SamplingError, ValueError) as error:  # it may be an image model, or have another task
+        (folder / NO_START).write_text(f"The starting model cannot make this video: {error}")
+
+
+def main(folder: str, cpus: float, gpus: float) -> None:
+    with cluster("auto"):
+        import ray
+        from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
+
+        group = ray.util.placement_group([{"CPU": cpus, "GPU": gpus}])
+        task = ray.remote(write_pair).options(
+            num_cpus=cpus, num_gpus=gpus, max_retries=0, scheduling_strategy=PlacementGroupSchedulingStrategy(group)
+        )
+        try:
+            refusal = ray.get(task.remote(folder))
+        except ray.exceptions.RayError as error:  # such as a worker that is out of memory
+            print(error, file=sys.stderr)
+            refusal = str(getattr(error, "cause", error)).strip().partition("\n")[0]
+    if refusal is not None:
+        sys.exit(f"Error: {refusal}")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], float(sys.argv[2]), float(sys.argv[3]))

@@ -1,0 +1,102 @@
+"""The routes of a run's samples. A sample is not listed in /api/jobs, but is cancelled and deleted there."""
+
+from contextlib import suppress
+from functools import partial
+from typing import Annotated, Literal
+
+from fastapi import APIRouter, Query, Request, Response
+from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
+
+from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder
+from curation.url_secrets import public
+from pipelines.dashboard.files import ranged
+from pipelines.service._samples import finished_stages
+from pipelines.service.jobs import Job, JobError, Jobs
+from pipelines.service.record import JOB_ID, State
+from pipelines.service.routes import JobId, Submitter, fault_responses, needs
+
+_MEDIA = {TRAINED: "video/mp4", START: "video/mp4", IMAGE: "image/jpeg"}  # browsers also show a PNG of that type
+
+
+class SampleIn(BaseModel):
+    """A video to make with a finished stage, and with the model that it started from."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    run: str = Field(pattern=JOB_ID)
+    stage: int = Field(1, ge=1, strict=True, description="Its number, from 1.")
+    prompt: str | None = Field(None, max_length=2000)
+    image: Base64Bytes | None = Field(None, description="A JPEG or PNG in base64, for an image-to-video stage.")
+    seed: int = Field(23, ge=0, lt=2**32, strict=True)
+
+
+class SampleOut(BaseModel):
+    """A sample."""
+
+    id: str
+    owner: str
+    state: State
+    waits_for: str | None
+    message: str | None = Field(description="Why it failed, or why the starting model has made no video.")
+    stage: str
+    step: int
+    prompt: str | None
+    seed: int
+    files: list[str] = Field(description=f"Those of {', '.join(_MEDIA)} that are there, below /api/samples/ID/.")
+
+
+class StageOut(BaseModel):
+    """A finished stage that can be sampled."""
+
+    number: int
+    name: str
+    takes: str = Field(description="prompt or image.")
+
+
+class SamplesOut(BaseModel):
+    """What can be sampled of a run, and what has been."""
+
+    stages: list[StageOut]
+    samples: list[SampleOut] = Field(description="The newest first.")
+
+
+def sample_api(jobs: Jobs) -> APIRouter:
+    """The routes for the samples of these jobs' runs."""
+    router = APIRouter(prefix="/api/samples", tags=["runs"])
+
+    @router.post("", status_code=201, responses=fault_responses(404, 409, 507))
+    def submit_sample(wanted: SampleIn, principal: Submitter) -> SampleOut:
+        """Queue a sample, of anybody's run."""
+        job = jobs.submit_sample(wanted.run, principal.name, wanted.stage, wanted.prompt, wanted.image, wanted.seed)
+        return _described(jobs, job)
+
+    @router.get("", responses=fault_responses(404, 409), dependencies=[needs("read")])
+    def list_samples(run: Annotated[str, Query(pattern=JOB_ID)]) -> SamplesOut:
+        """A run's finished stages, and its samples."""
+        stages = finished_stages(jobs.get_run(run).output)
+        samples = []
+        for job in jobs.samples(run):
+            with suppress(OSError):  # it was deleted meanwhile
+                samples.append(_described(jobs, job))
+        return SamplesOut(stages=[StageOut(**each._asdict()) for each in stages], samples=samples)
+
+    @router.get("/{sample}/{file}", include_in_schema=False, dependencies=[needs("read")])
+    def sample_file(request: Request, sample: JobId, file: Literal["trained.mp4", "start.mp4", "image"]) -> Response:
+        storage = jobs.storage(sample)
+        if jobs.get(sample).record.kind != "sample" or not storage.exists(file):
+            raise JobError(404, f"{sample} has no {file}")
+        return ranged(request, storage.size(file), sample, _MEDIA[file], partial(storage.read_range, file))
+
+    return router
+
+
+def _described(jobs: Jobs, job: Job) -> SampleOut:
+    """Raises OSError."""
+    record, storage = job.record, jobs.storage(job.record.id)
+    order, names = SampleOrder.read(storage), storage.names("")
+    message = storage.read(NO_START).decode() if NO_START in names else record.message
+    return SampleOut(
+        id=record.id, owner=record.owner, state=job.state, waits_for=job.waits_for, message=public(message),
+        stage=order.stage_name, step=order.step, prompt=order.prompt, seed=order.seed,
+        files=[name for name in _MEDIA if name in names],
+    )  # fmt: skip

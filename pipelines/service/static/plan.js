@@ -1,0 +1,40 @@
+// The table that says what a checked run would do, with a column for each stage.
+import {ROOT} from "./ask.js";
+import {make} from "./make.js";
+import {bytes, count, counted} from "./words.js";
+
+const table = document.getElementById("plan"), notes = document.getElementById("notes");
+
+function clips({clips, left_out}) {
+  const reasons = Object.entries(left_out).map(([reason, number]) => `${count(number)} left out: ${reason.replace(/^(are|have) /, "")}`);
+  return [count(clips), ...reasons].join("; ");
+}
+
+function length({steps, global_batch, clips}) {
+  return `${counted(steps, "step")} of ${counted(global_batch, "clip")}, so it sees each clip ${counted(Math.round(10 * steps * global_batch / clips) / 10, "time")}`;
+}
+
+export function clearPlan() {
+  table.hidden = true;
+  notes.replaceChildren();
+}
+
+// `dataset` and `decision` are empty unless the form has chosen the clips.
+export function showPlan({stages, cpus, gpus}, dataset, decision) {
+  const rows = {
+    ...stages.length > 1 && {Stage: stage => stage.name},
+    "Clips": clips,
+    "Held out": stage => stage.held_out ? counted(stage.held_out, "clip") : "no clip, so there is no held-out loss",
+    "Shapes": stage => stage.shapes.map(({frames, width, height}) => `${counted(frames, "frame")} of ${width} × ${height}`).join("; "),
+    "Length": length,
+    "Memory": ({memory_bytes}) => memory_bytes === null ? "checked when it starts" : `at least ${bytes(memory_bytes)} for each ${gpus ? "GPU" : "worker"} (estimated)`,
+  };
+  table.replaceChildren(...Object.entries(rows).map(([title, words]) => make("tr", {}, make("td", {}, title), ...stages.map(stage => make("td", {}, words(stage))))));
+  table.append(make("tr", {}, make("td", {}, "Runs on"), make("td", {colSpan: stages.length}, gpus ? counted(gpus, "GPU") : `${counted(cpus, "CPU")}, without a GPU`)));
+  table.hidden = false;
+  notes.replaceChildren(...[...new Set(stages.flatMap(stage => stage.warnings))].map(warning => make("li", {}, warning)));
+  if (stages.some(stage => stage.lacks_captions)) {
+    const offer = make("a", {href: `${ROOT}/d/${dataset}/browse?${new URLSearchParams({decision, offer: "caption"})}`}, "Caption them");
+    notes.append(make("li", {}, "Clips without a caption are trained on too, and teach the model no words. ", decision ? offer : ""));
+  }
+}

@@ -1,0 +1,96 @@
+"""What the form for a run asks of the service: the models to start from, the recipe, and its table."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from model.tasks.random_model import tiny_random_model
+from model.training.family import starting_point
+from model.training.run import memory_of
+from model.training.run_file.config_file import parse_config
+from pipelines.commands.main import main
+from pipelines.dashboard.run_page import differing_settings
+from pipelines.service.starting_models import starting_models
+from tests.model.families.tiny_wan import write_wan
+from tests.pipelines.dashboard.written_runs import add_steps
+from tests.pipelines.fake_ray import FakeRay
+from tests.pipelines.service.stepped_service import Service, exported_job, refused
+
+pytestmark = pytest.mark.usefixtures("trainer_in_process")
+
+
+@pytest.fixture(scope="module")
+def prepared(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("prepared")
+    exported_job(Service(folder, FakeRay()))
+    tiny_random_model("image_to_video", frames=3).save(folder / "films/models/svd")
+    return folder
+
+
+@pytest.fixture
+def service(tmp_path: Path, prepared: Path) -> Service:
+    for name in ("data", "films"):
+        shutil.copytree(prepared / name, tmp_path / name)
+    return Service(tmp_path, FakeRay())
+
+
+def recipe(service: Service, model: str = "svd", **choices: object):
+    start = str(service.folder / "films/models" / model)
+    return service.http.get("/api/jobs/corpus/recipe", params={"start": start} | choices)
+
+
+@pytest.mark.parametrize("family", ["svd", pytest.param("wan", marks=pytest.mark.long)])
+def test_the_run_file_is_that_of_the_command_and_its_memory_that_of_the_trainer(service: Service, family: str) -> None:
+    start = service.folder / "films/models" / family
+    if family == "wan":
+        write_wan(start)
+    text = recipe(service, family).json()["run_file"]
+    command = ["train", "recipe", str(service.folder / "data/corpus"), "--from", str(start)]
+    assert text == CliRunner().invoke(main, command).stdout
+
+    (planned,) = service.http.post("/api/runs/check", json={"run_file": text}).json()["stages"]
+    config = parse_config(text)
+    (stage,) = config.stages
+    assert (planned["clips"], planned["held_out"], planned["lacks_captions"]) == (3, 0, family == "wan")
+    assert planned["shapes"] == [{"frames": stage.frames, "width": stage.width, "height": stage.height}]
+    with_weights = memory_of(config, stage, starting_point(config, stage, None), 1).total
+    assert planned["memory_bytes"] == pytest.approx(with_weights, rel=0.01)
+
+
+def test_the_choices_reach_the_run_file(service: Service) -> None:
+    run = yaml.safe_load(recipe(service, all_weights=True, steps=200, global_batch=2).json()["run_file"])
+    (stage,) = run["stages"]
+    assert (stage["steps"], stage["global_batch"], "lora" in stage, run["saving"]["every"]) == (200, 2, False, 20)
+
+
+def test_a_start_that_is_no_allowed_model_is_refused(service: Service) -> None:
+    outside = shutil.copytree(service.folder / "films/models/svd", service.folder / "outside")
+    (service.folder / "films/models/link").symlink_to(outside)
+    (service.folder / "films/models/empty").mkdir()
+    assert [each.title for each in starting_models(service.jobs)] == ["films/models/svd"]
+    refused(recipe(service, start=str(outside)), 403, "not below any of the inputs")
+    refused(recipe(service, "link"), 403, "not below any of the inputs")
+    refused(recipe(service, start="Wan-AI/Wan2.1-T2V-1.3B-Diffusers"), 422, "not the absolute path")
+    refused(recipe(service, "missing"), 422, "is no folder")
+    refused(recipe(service, "empty"), 422, "holds no model")
+    refused(recipe(service, export="other"), 422, "has no shards")
+
+
+def test_the_page_lists_a_datasets_runs_with_the_settings_that_differ(service: Service) -> None:
+    text = recipe(service, all_weights=True).json()["run_file"]
+    for name, rate in (("first", 0.001), ("second", 0.002)):
+        order = {"run_file": text, "name": name, "changes": [f"stages.0.learning_rate={rate}"]}
+        assert service.http.post("/api/runs", json=order).status_code == 201
+    stage = service.folder / "data/first/01-all-weights"
+    (stage / "model").mkdir(parents=True)
+    add_steps(stage, range(1, 501))
+    settings = [service.jobs.settings(name) for name in ("first", "second")]
+    assert differing_settings([*settings, {}]) == {"learning_rate": ["0.001", "0.002", "–"]}
+    page = service.http.get("/jobs/corpus/train").text
+    for part in ("500 of 500", ">1.25<", ">learning_rate<", ">0.002<", "the run first, stage all-weights"):
+        assert part in page
+    assert 'value="first-copy"' in service.http.get("/train", params={"copy": "first"}).text
+    refused(service.http.get("/train", params={"copy": "corpus"}), 404, "is no training run")
