@@ -24,8 +24,8 @@ COMPATIBILITY = "_released"
 """The layers of `pipelines`, from the bottom. So the core imports no feature."""
 FOLDERS = {
     "curation": (
-        "version moved mounts _cgroups machine own_packages ray_usage gpu url_secrets advice addresses errors "
-        "data_files stored_records scratch weights fetch video cuts clips scoring scorers dataset decisions "
+        "version moved mounts _cgroups machine own_packages ray_usage gpu plural url_secrets advice addresses "
+        "errors data_files stored_records scratch weights fetch video cuts clips scoring scorers dataset decisions "
         "source stored_clip cluster runs"
     ),
     # The other actors come after these.

@@ -10,6 +10,7 @@ from av.video.reformatter import ColorRange, VideoReformatter
 
 from curation.clips.delivery import Box, Delivery
 from curation.errors import CannotDecode
+from curation.plural import plural
 from curation.video.color import BT601, BT709, Color, is_yuv, to_sdr
 from curation.video.decode import SKIPS, decode
 from curation.video.filter import Filter
@@ -44,7 +45,9 @@ class DeliveredFrames:
         first, end = (span.start, span.start + span.frames) if span else (0, info.frames)
         needed = max(end, delivery.stored.frames if delivery.is_cropped or delivery.distinct else 0)
         if needed > info.frames:
-            raise CannotDecode("undecodable", f"only {info.frames} of the clip's {needed} frames can be decoded")
+            raise CannotDecode(
+                "undecodable", f"only {info.frames} of the clip's {plural(needed, 'frame')} can be decoded"
+            )
         self._numbers = np.arange(first, end)
         edges = np.append(info.pts, info.end_pts)
         self.timing = replace(info, pts=edges[first:end], end_pts=int(edges[end]))

@@ -7,6 +7,7 @@ import av
 import numpy as np
 
 from curation.clips.clip import ClipSpan
+from curation.plural import plural
 from curation.video.order import OrderCheck, corrected_times
 from curation.video.probe import VideoInfo
 
@@ -49,12 +50,12 @@ def check_clip(data: bytes, info: VideoInfo, span: ClipSpan, decoded: int = 1) -
     planned = np.unique(info.pts[span.start_frame : span.end_frame])  # a frame that is not shown has no own time
     planned -= span.start_pts
     if len(shown) != len(planned):
-        return f"{len(shown)} frames were written, {len(planned)} planned"
+        return f"{plural(len(shown), 'frame was', 'frames were')} written, {len(planned)} planned"
     # Compare in whole numbers: shown * clip unit == planned * film unit.
     if not np.array_equal(shown * clip.numerator * film.denominator, planned * film.numerator * clip.denominator):
         return "frame times differ from the source's"
     if [frame.pts for frame in frames[:decoded]] != shown[:decoded].tolist():
-        return f"the first {decoded} frames do not all decode"
+        return f"the first {plural(decoded, 'frame does', 'frames do')} not all decode"
     if decoded == span.frames and any(frame.is_corrupt for frame in frames):
         return "a frame is damaged"
     if any(frame.size != size for frame in frames):

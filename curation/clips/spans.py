@@ -18,6 +18,7 @@ from curation.cuts.ranges import Frames, Range
 from curation.errors import CannotDecode
 from curation.fetch.entry import Entry
 from curation.fetch.identity import ID_BYTES
+from curation.plural import plural
 from curation.video.frames import FilmFrames
 from curation.video.probe import VideoInfo
 from curation.video.timecode import in_seconds
@@ -73,7 +74,11 @@ class Spans:
         if self._outside:
             return "span_outside", f"{self._outside} of its spans start after its end at {self._info.duration_s:.1f} s"
         if self._repeated:
-            return "repeated_rows", f"{self._repeated} rows repeat the span of an earlier row, whose caption is used"
+            return (
+                "repeated_rows",
+                f"{plural(self._repeated, 'row repeats', 'rows repeat')} the span of an earlier row, "
+                "whose caption is used",
+            )
         return None
 
     def cuts(

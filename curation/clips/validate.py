@@ -1,6 +1,7 @@
 """The last check before a clip is committed: whatever its source did, it must be what its row will say."""
 
 from curation.clips.clip import ClipFailure, EncodedClip
+from curation.plural import plural
 from curation.video.frames import FilmFrames
 from curation.video.timeline import usual_step
 
@@ -23,6 +24,6 @@ def failure_of(clip: EncodedClip, frames: FilmFrames, min_s: float, max_s: float
     if span.frames > 1:  # a part of the video may have a steady rate of its own
         rates.append(float(1 / (usual_step(info.pts[span.start_frame : span.end_frame]) * info.time_base)))
     if not any(1 / _RATE_FACTOR <= clip.frames / (seconds * rate) <= _RATE_FACTOR for rate in rates):
-        found = f"{clip.frames} frames in {seconds:.2f} s, though the video has {rates[0]:.4g} fps"
+        found = f"{plural(clip.frames, 'frame')} in {seconds:.2f} s, though the video has {rates[0]:.4g} fps"
         return ClipFailure(span, "bad_frame_count", f"{where} has {found}")
     return None

@@ -28,6 +28,7 @@ from curation.dataset.caption_cells import caption_in, likely_captions, of_video
 from curation.fetch.entry import Span, Time, seconds_at
 from curation.fetch.location import is_unicode
 from curation.fetch.member import escaped
+from curation.plural import plural
 
 _VIDEOS = "uri url video_url contentUrl video video_path media_path file_name filename file_path path file".split()  # noqa: SIM905
 _VIDEOS += ["video_file_name"]  # Hugging Face's name for one of several files in a row
@@ -230,7 +231,7 @@ class Layout:
         cells = {key: cell for key, cell in record.items() if key not in names[:2]}
         each = {key: items for key, cell in cells.items() if is_list and isinstance(items := literal(cell), list)}
         if caption in each and len(each[caption]) != len(spans):
-            raise ValueError(f"{len(spans)} spans, but {len(each[caption])} captions")
+            raise ValueError(f"{plural(len(spans), 'span')}, but {plural(len(each[caption]), 'caption')}")
         for number, span in enumerate(spans):
             own = cells | {key: items[number] for key, items in each.items() if len(items) == len(spans)}
             text = own.pop(caption) if caption else None

@@ -31,6 +31,7 @@ from curation.dataset._list_limits import EXPANSION, LINE_BYTES, expanded_limit
 from curation.dataset._open_quotes import with_literal_quotes
 from curation.dataset._time_columns import span_columns
 from curation.dataset._times import is_time
+from curation.plural import plural
 
 logger = logging.getLogger(__name__)
 csv.field_size_limit(max(csv.field_size_limit(), LINE_BYTES))  # one cell of Panda-70M holds all captions of a video
@@ -251,7 +252,7 @@ def _separated(lines: Iterable[str], separator: str, after: int, width: int, wan
             for number, row in zip(lines, rows, strict=False):
                 if any(map(str.strip, row[width:])):
                     raise ListError(
-                        f"{wanted.name}, line {number}: {len(row)} cells for {width} columns, so "
+                        f"{wanted.name}, line {number}: {plural(len(row), 'cell')} for {plural(width, 'column')}, so "
                         f'{wanted.columns[-1]!r} is not certain; text with {separator!r} in it needs "quotes"'
                     )
         if wrong is not None:

@@ -17,6 +17,7 @@ from curation.fetch.failures import BadAnswer, Gone, Private
 from curation.fetch.opt_out import OnHeaders
 from curation.fetch.pace import Pace, Paused, asks_to_slow_down
 from curation.fetch.pace import retry_after as retry_after
+from curation.plural import plural
 
 TRIES = 5
 """In a row that bring nothing new."""
@@ -93,13 +94,13 @@ def download(
                 pace.answered(url)
             tries += 1
             said = "the server sent only a part" if failure is None else str(failure) or type(failure).__name__
-            why = f"{said} (after {part.size} bytes)"
+            why = f"{said} (after {plural(part.size, 'byte')})"
             if isinstance(failure, _Limited):
                 pace.refused(url, failure.pause_s)
             elif failure is not None and tries < TRIES:
                 time.sleep(_PAUSE_S * 2 ** (tries - 1))
     kind = BadAnswer if isinstance(failure, _Failed) else OSError
-    raise kind(f"{why}; tried {tries} times")
+    raise kind(f"{why}; tried {plural(tries, 'time')}")
 
 
 class _Part:

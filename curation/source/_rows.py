@@ -14,6 +14,7 @@ from curation.clips.plan import Plan
 from curation.clips.quantizer import bits_per_pixel
 from curation.errors import CannotDecode
 from curation.fetch.identity import clip_id, source_id
+from curation.plural import plural
 from curation.video.color import Color
 from curation.video.fields import JUDGE
 from curation.video.probe import VideoInfo
@@ -119,7 +120,7 @@ def _outcome(
     rounding_s = round(sum(each.rounding_s for each in made), 9)  # the same in any order
     status, (reason, message) = "ok", note
     if failures:
-        reason, message = failures[0].reason, f"{len(failures)} clips lost: {failures[0].message}"
+        reason, message = failures[0].reason, f"{plural(len(failures), 'clip')} lost: {failures[0].message}"
         status = "ok" if clips else "failed"
     elif not clips and reason is None:
         reason, message = "no_clips", why_none

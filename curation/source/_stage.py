@@ -30,6 +30,7 @@ from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.dataset.timings import add_timings
 from curation.errors import CannotDecode
 from curation.fetch.content_credentials import read_declarations
+from curation.plural import plural
 from curation.scorers.speech.source import SourceSpeech
 from curation.source._clips import _ClipMaker, _Source
 from curation.source._rows import _identify, _Made, _outcome, _properties
@@ -151,7 +152,7 @@ class SourceStage:
         made = yield from self._clips(source, shots, planned)
         if source.steps.only is not None:
             raise Handover
-        seconds = f"{planned.seconds_in:.2f} s, {len(shots.found.cuts)} cuts"
+        seconds = f"{planned.seconds_in:.2f} s, {plural(len(shots.found.cuts), 'cut')}"
         why_none = f"no shot of at least {self.settings.min_s:g} s remains (video: {seconds})"
         row = {"source_uri": source.uri, **source.known, **_outcome(shots.info, planned, made, source.note, why_none)}
         row |= {MIN_CLIP: self.settings.min_s, "clipmill_version": __version__}

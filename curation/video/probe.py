@@ -21,6 +21,7 @@ from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
 
 from curation.errors import CannotDecode
+from curation.plural import plural
 from curation.video._audio_tracks import audio_info, choose_audio
 from curation.video._container import stated_about
 from curation.video._format import Format, FormatChanges, check_supported, first_frame, with_extradata
@@ -134,7 +135,8 @@ def _indexed(path: str | Path, times: np.ndarray | None, audio_track: int | str 
         if untimed > _UNTIMED_SHARE * (len(pts) + untimed):
             raise CannotDecode(
                 "no_timestamps",
-                f"{path}: {untimed} of its {len(pts) + untimed} frames do not say when they are shown; "
+                f"{path}: {untimed} of its {plural(len(pts) + untimed, 'frame does', 'frames do')} not say when they "
+                "are shown; "
                 "re-encode it first: ffmpeg -i VIDEO NEW.mp4",
             )
         if len(pts) == 0:

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from http.client import HTTPException
 from pathlib import Path
 
+from curation.plural import plural
 from curation.weights.packaged import PackagedWeights, WeightsUnavailable, file_sha256
 
 Progress = Callable[[int, int | None], None]
@@ -97,7 +98,9 @@ class UrlWeights:
                     if progress is not None:
                         progress(done, total)
             if total is not None and done != total:
-                raise WeightsUnavailable(f"{self.url}: the connection ended after {done} of {total} bytes; try again")
+                raise WeightsUnavailable(
+                    f"{self.url}: the connection ended after {done} of {plural(total, 'byte')}; try again"
+                )
             if zipped:
                 with zipfile.ZipFile(partial) as archive:
                     content = archive.read(self.file)
@@ -262,7 +265,9 @@ def _complete(folder: Path) -> Path:
             continue  # the index of a format that was left out, because the other one is here
         listed = set(json.loads((folder / name).read_text(encoding="utf-8"))["weight_map"].values())
         if missing := sorted(listed - names):
-            raise WeightsUnavailable(f"{folder} lacks {missing[0]} ({len(missing)} of {len(listed)} files of weights)")
+            raise WeightsUnavailable(
+                f"{folder} lacks {missing[0]} ({len(missing)} of {plural(len(listed), 'file')} of weights)"
+            )
     if not any(name.endswith(_WEIGHT_SUFFIXES) for name in names):
         raise WeightsUnavailable(
             f"{folder} holds no weights (no file {' or '.join('*' + s for s in _WEIGHT_SUFFIXES)})"

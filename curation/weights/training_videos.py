@@ -23,6 +23,7 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
+from curation.plural import plural
 from curation.weights.packaged import file_sha256
 
 Video = dict[str, Any]
@@ -134,7 +135,7 @@ def main() -> None:
         sys.exit(f"cannot write to {options.folder}: {error.strerror}")
     except KeyboardInterrupt:
         sys.exit("interrupted; the same command resumes")
-    print(f"{len(videos) - failed} of {len(videos)} videos are in {options.folder}")
+    print(f"{len(videos) - failed} of {plural(len(videos), 'video is', 'videos are')} in {options.folder}")
     sys.exit(1 if failed else 0)
 
 

@@ -11,6 +11,8 @@ from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
+from curation.plural import plural
+
 LEAST_HELD_OUT = 4
 _FILMS_HELD_OUT = 16  # at least so many give the held-out clips, where there are enough
 _FILMS_A_SEED = 8
@@ -81,7 +83,8 @@ def draw(
     size = min(least, most or least)
     if size < batch:
         raise DrawError(
-            f"too few clips to train on: {size} for each of {seeds} seeds in the subset {scarce}, and a batch has "
+            f"too few clips to train on: {size} for each of {plural(seeds, 'seed')} in the subset {scarce}, "
+            "and a batch has "
             f"{batch}. Take fewer --seeds, a smaller global_batch, or more clips"
         )
     return Draw(chosen, {name: [pool[:size] for pool in each] for name, each in pools.items()}, apart)

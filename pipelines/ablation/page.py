@@ -5,6 +5,7 @@ import shlex
 from pathlib import Path
 from typing import Any
 
+from curation.plural import plural
 from curation.version import __version__
 from pipelines.ablation.study import FRACTIONS, ONLY_SHOWN, SCORES, Outcome, Study
 from pipelines.report import figures
@@ -78,7 +79,7 @@ def sentence(outcome: Outcome, seeds: int) -> str:
         if verdict.best == 0:
             return f"{told}: by the {by} it is better than the others, beyond the noise."
         return f"{told}: the {by} is better than with {names[0]}, by {gain(outcome, verdict.best)}."
-    chance = f"differences up to {number(outcome.by, verdict.margin)} are chance with {seeds} seeds"
+    chance = f"differences up to {number(outcome.by, verdict.margin)} are chance with {plural(seeds, 'seed')}"
     if outcome.by == ONLY_SHOWN:
         return "No recommendation: these trials have only PSNR, which rewards a model that does not move."
     better, worse = _differing(outcome, 1), _differing(outcome, -1)

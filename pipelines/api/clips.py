@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 import pyarrow as pa
 
+from curation.plural import plural
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.transaction import open_for_reading
@@ -118,7 +119,8 @@ class Clips(catalog.Clips):
         absent = len(self) - len(plan.clips) + len(written.left_out) - len(plan.left_out)
         for note in [
             *plan.notes,
-            *[f"{absent} of {len(self)} clips are left out; see {target}/left-out.csv"] * bool(absent),
+            *[f"{absent} of {plural(len(self), 'clip is', 'clips are')} left out; see {target}/left-out.csv"]
+            * bool(absent),
         ]:
             warnings.warn(note, stacklevel=2)
         return target
@@ -135,7 +137,9 @@ class Clips(catalog.Clips):
             warnings.warn(warning, stacklevel=2)
         folder = self.dataset.storage.url(f"shards/{name}")
         if index["errors"]:
-            warnings.warn(f"{index['errors']} clips could not be exported; see {folder}/errors.parquet", stacklevel=2)
+            warnings.warn(
+                f"{plural(index['errors'], 'clip')} could not be exported; see {folder}/errors.parquet", stacklevel=2
+            )
         return [f"{folder}/{shard['url']}" for shard in index["shardlist"]]
 
     def _decision(self) -> str:

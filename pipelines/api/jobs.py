@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from curation.fetch.location import local_uri
+from curation.plural import plural
 from curation.scoring.custom import ScorerError, reference_of
 from curation.scoring.scorer import Scorer
 from pipelines.api import whole_job
@@ -164,5 +165,7 @@ def _run(job: Callable[..., Dataset], spec: Spec, address: str | None, progress:
     for name, each in failed.items():
         if each.failures:
             count = sum(each.reasons[reason] for reason in each.failures)
-            warnings.warn(f"{name} failed on {count} of {each.clips} clips ({each.failures[0]})", stacklevel=3)
+            warnings.warn(
+                f"{name} failed on {count} of {plural(each.clips, 'clip')} ({each.failures[0]})", stacklevel=3
+            )
     return open_clips(spec.output)

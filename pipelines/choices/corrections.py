@@ -20,6 +20,7 @@ from curation.dataset.segment import PRUNED
 from curation.decisions.videos import clips_of_sources
 from curation.errors import CannotDecode
 from curation.moved import former
+from curation.plural import plural
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.cache import Catalog
 from pipelines.catalog.queries.clip_list import places_of
@@ -278,7 +279,7 @@ def _footage(snapshot: Snapshot, row: Row) -> tuple[Footage, list[float]]:
     footage = footage or Footage({row["clip_id"]: row["frames"]}, 0, row["frames"], 0.0, times[-1])
     if len(times) - 1 != footage.stored_frames:
         raise DatasetError(
-            f"clip {row['clip_id']} is damaged: it has {len(times) - 1} of {footage.stored_frames} frames"
+            f"clip {row['clip_id']} is damaged: it has {len(times) - 1} of {plural(footage.stored_frames, 'frame')}"
         )
     return footage, times
 

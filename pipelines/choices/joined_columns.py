@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.numbers import EXACT_FLOATS
 from curation.decisions.columns import BUILT_IN, RESERVED, filterable, is_joined
+from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.corrected_columns import fitting, read_column_values, write_column_values
 from pipelines.catalog.rows.corrected_rows import CorrectedRows
@@ -56,7 +57,7 @@ class Joined:
         way_out = "if these are ids, join them as 64-bit integers or as text"
         lines = [f"{name} has floats of 16 or more digits, which are rounded; {way_out}" for name in self.rounded]
         return lines + [
-            f"{name} is cleared in {clips} clips, as its input has changed; run its scorer again"
+            f"{name} is cleared in {plural(clips, 'clip')}, as its input has changed; run its scorer again"
             for name, clips in self.cleared.items()
         ]
 
@@ -270,7 +271,7 @@ def listed_ids(table: pa.Table) -> pa.ChunkedArray:
 
 def _check_shape(first: pa.Table | pa.RecordBatch, rest: Iterable[pa.RecordBatch] = ()) -> None:
     if first.column_names.count("clip_id") != 1 or first.num_columns < 2 or not first.num_rows:
-        has = f"{first.num_rows + sum(map(len, rest))} rows and the columns {', '.join(first.column_names)}"
+        has = f"{plural(first.num_rows + sum(map(len, rest)), 'row')} and the columns {', '.join(first.column_names)}"
         raise DatasetError(f"the table needs rows with clip_id and at least one more column; it has {has}")
 
 

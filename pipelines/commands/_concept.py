@@ -7,6 +7,7 @@ import click
 import pyarrow.compute as pc
 
 from curation.fetch.path_option import LocalPath
+from curation.plural import plural
 from curation.scorers.concepts.classifier import LIKELY
 from pipelines.api.whole_job import run_models
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -87,7 +88,7 @@ def _score(dataset: Dataset, name: str, given: concept.Definition, address: str 
             click.echo(f"not scored ({count(clips)}): {reason}", err=True)
     if not scored:
         raise DatasetError(f"{name} is defined, but no clip got a value")
-    click.echo(f"{name}: {count(likely)} of {count(scored)} scored clips have 0.5 or more")
+    click.echo(f"{name}: {count(likely)} of {plural(scored, 'scored clip has', 'scored clips have')} 0.5 or more")
     if advice := concept.advice(dataset, name):
         click.echo(advice, err=True)
     for decision in decisions:

@@ -8,6 +8,7 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import correction_of
 from curation.dataset.schema import scores_of
+from curation.plural import plural
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.catalog.rows.journal import conflict_warnings
 from pipelines.catalog.words.reasons import reasons_words
@@ -93,7 +94,7 @@ def _report(clips: Clips, done: corrections.Corrected) -> None:
         correction = correction_of(clip)
         is_stale |= bool(correction and correction.stale)
         verdicts = "; ".join(_verdict(clips, name, clip.clip_id) for name in clips.decisions)
-        click.echo(f"{clip.clip_id}  {clip.duration_s:.2f} s, {clip['frames']} frames  {verdicts}".rstrip())
+        click.echo(f"{clip.clip_id}  {clip.duration_s:.2f} s, {plural(clip['frames'], 'frame')}  {verdicts}".rstrip())
     if is_stale:
         decision = " --decision default" if "default" in clips.decisions else ""
         command = f"clipmill score {shlex.quote(dataset)}" + decision

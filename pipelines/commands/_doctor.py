@@ -26,6 +26,7 @@ import pynvml
 
 from curation import gpu as _gpu
 from curation.machine import cpu_count, total_memory
+from curation.plural import plural
 from curation.version import __version__
 from curation.weights import registry
 from curation.weights.implementations import PROFILES
@@ -111,7 +112,10 @@ def command(
 def _system(gpus: list[int]) -> Iterator[tuple[str, str]]:
     yield "system", f"Python {platform.python_version()}, {platform.platform()}"
     ram, disk = total_memory(), shutil.disk_usage(tempfile.gettempdir()).free
-    yield "machine", f"{cpu_count()} CPUs, {ram / 2**30:.0f} GiB of memory, {disk / 2**30:.0f} GiB of temporary disk"
+    yield (
+        "machine",
+        f"{plural(cpu_count(), 'CPU')}, {ram / 2**30:.0f} GiB of memory, {disk / 2**30:.0f} GiB of temporary disk",
+    )
     yield "packages", " ".join([f"clipmill=={__version__}", *map(_version, _PACKAGES.split())])
     about = [f"{size / 2**30:.1f} GiB" for size in gpus] or ["none"]
     with suppress(pynvml.NVMLError):

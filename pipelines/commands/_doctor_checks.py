@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from curation.errors import NO_AUDIO
+from curation.plural import plural
 from curation.video.clip_frames import sample_clip
 from curation.weights import registry
 
@@ -56,7 +57,7 @@ def job(device: str, video: Path) -> list[str]:
     reasons = ((key, value) for row in clips for key, value in row.items() if key.endswith("_error"))
     errors = {f"{key}: {value}" for key, value in reasons if value not in (None, NO_AUDIO)}
     if errors or len(clips) != 2:
-        raise RuntimeError(f"{len(clips)} clips from 2 shots. {'; '.join(sorted(errors))}")
+        raise RuntimeError(f"{plural(len(clips), 'clip')} from 2 shots. {'; '.join(sorted(errors))}")
     return ["2 shots found, cut and scored"]
 
 

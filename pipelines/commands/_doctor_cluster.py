@@ -11,6 +11,7 @@ import click
 from curation.cluster.connection import NO_RAY, ClusterError, cluster
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_uri
+from curation.plural import plural
 from curation.url_secrets import without_secrets
 from curation.weights.registry import choose
 from pipelines.commands.curate import refuse
@@ -45,7 +46,7 @@ def _check_nodes(needs: Needs, weights: Sequence[object]) -> bool:
     from pipelines.job.cluster.membership import ANSWER_S, NO_ANSWER, finding_of
 
     nodes, asked_at = sorted(live_nodes(), key=lambda node: node.host), time.time()
-    click.echo(f"Checking {len(nodes)} nodes", err=True)
+    click.echo(f"Checking {plural(len(nodes), 'node')}", err=True)
     # Each input is asked for alone, since a job's check forgives one video of several.
     questions = [needs._replace(inputs=[uri]) for uri in needs.inputs] or [needs]
     asked = {ask_node(node.id, check_node, each).future(): node.id for node in nodes for each in questions}
@@ -71,7 +72,7 @@ def _check_nodes(needs: Needs, weights: Sequence[object]) -> bool:
             found.append(f"failed while its models were checked: {str(error).strip().splitlines()[-1]}")
         lines = [f"FAILED  {without_secrets(line)}" for line in dict.fromkeys(found) if line]
         failed += bool(lines)
-        for line in lines or [f"ok      {each.cpus:g} CPUs, {each.gpus:g} GPUs"]:
+        for line in lines or [f"ok      {plural(each.cpus, 'CPU')}, {plural(each.gpus, 'GPU')}"]:
             click.echo(f"  {each.host:{width}}  {line}")
-    click.echo(f"\n{len(nodes) - failed} of {len(nodes)} nodes are fit")
+    click.echo(f"\n{len(nodes) - failed} of {plural(len(nodes), 'node is', 'nodes are')} fit")
     return not failed

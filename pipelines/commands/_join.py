@@ -16,7 +16,7 @@ from pyarrow import json as arrow_json
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.words.formatting import count
+from pipelines.catalog.words.formatting import count, counted
 from pipelines.changes.join import join
 from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.decide import plainly
@@ -49,7 +49,7 @@ def command(dataset: str, file: str, columns: str | None, address: str | None) -
         table = pa.RecordBatchReader.from_batches(schema, (batch.select(names) for batch in table))
     with in_parts(address):
         done = join(Dataset(dataset), table, _show)
-    click.echo(f"joined {', '.join(done.columns)} to {count(done.matched)} of {count(done.clips)} clips")
+    click.echo(f"joined {', '.join(done.columns)} to {count(done.matched)} of {counted(done.clips, 'clip')}")
     for line in done.warnings():
         click.echo(f"warning: {line}", err=True)
     if done.unknown:
@@ -58,7 +58,7 @@ def command(dataset: str, file: str, columns: str | None, address: str | None) -
 
 def _show(done: int, clips: int) -> None:
     if sys.stderr.isatty():
-        click.echo(f"\r{count(done)} of {count(clips)} clips", nl=done == clips, err=True)
+        click.echo(f"\r{count(done)} of {counted(clips, 'clip')}", nl=done == clips, err=True)
 
 
 def _read(file: str) -> pa.RecordBatchReader:

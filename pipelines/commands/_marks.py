@@ -5,6 +5,7 @@ import sys
 import click
 
 from curation.fetch.member import file_name
+from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.words.formatting import some_of
@@ -53,4 +54,4 @@ def command(dataset: str, confirm: int | None, dismiss: int | None, learn: bool,
 
 def _show(done: int, videos: int) -> None:
     if sys.stderr.isatty():
-        click.echo(f"\r{done} of {videos} videos", nl=done == videos, err=True)
+        click.echo(f"\r{done} of {plural(videos, 'video')}", nl=done == videos, err=True)

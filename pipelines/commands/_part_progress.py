@@ -7,6 +7,7 @@ from contextlib import ExitStack, contextmanager
 
 import click
 
+from curation.plural import plural
 from pipelines.catalog.rows.parts import showing
 from pipelines.commands._on_cluster import on_cluster
 
@@ -29,7 +30,7 @@ def in_parts(address: str | None = None) -> Iterator[None]:
         nonlocal shown_at
         is_due = time.monotonic() - shown_at >= (_ON_TERMINAL_S if is_terminal else _IN_LOG_S)
         if is_due or (is_terminal and done == parts):
-            shown_at, line = time.monotonic(), f"{step}: {done}/{parts} files"
+            shown_at, line = time.monotonic(), f"{step}: {done}/{plural(parts, 'file')}"
             # With the cursor at the start of the line, other output overwrites it.
             click.echo(f"{_CLEAR_LINE}{line}\r" if is_terminal else line, err=True, nl=not is_terminal)
 

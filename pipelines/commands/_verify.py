@@ -10,7 +10,7 @@ from curation.dataset.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.tables.unfinished import check_finished
-from pipelines.catalog.words.formatting import clip_count, count, some_of
+from pipelines.catalog.words.formatting import clip_count, count, counted, some_of
 from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.curate import refuse
 from pipelines.commands.decide import plainly
@@ -65,7 +65,7 @@ def _check_dataset(dataset: Dataset, repair: bool) -> bool:
         way_out = f"restore the files from a backup; or add --repair, and then run: {again}"
     else:
         way_out = f"run `{again}`, or `clipmill resume` for a job of the service"
-    contents = f"{clip_count(verdict.clips)} of {count(verdict.videos)} videos"
+    contents = f"{clip_count(verdict.clips)} of {counted(verdict.videos, 'video')}"
     return _report(str(dataset), contents, verdict.problems, way_out)
 
 
@@ -91,7 +91,7 @@ def _check_shards(storage: Storage, way_out: str) -> bool:
         if size is None:
             problems.append(f"{shard['url']} is missing, with {clip_count(shard['nsamples'])}")
         elif size != shard["filesize"]:
-            problems.append(f"{shard['url']} has {count(size)} bytes instead of {count(shard['filesize'])}")
+            problems.append(f"{shard['url']} has {counted(size, 'byte')} instead of {count(shard['filesize'])}")
         if shard["index"] not in files:
             problems.append(f"{shard['index']} is missing")
     if index.get("errors"):

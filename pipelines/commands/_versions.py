@@ -7,7 +7,7 @@ from curation.dataset.shard_listing import entries, inside
 from curation.dataset.versions import URLS_FILE, Versions
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.decisions.files import check_name
-from pipelines.catalog.words.formatting import count, size
+from pipelines.catalog.words.formatting import counted, size
 from pipelines.commands.film_bar import FilmBar
 from pipelines.export.shards.named_versions import keep_version, list_versions, release_version
 
@@ -35,7 +35,7 @@ def _keep(versions: Versions, name: str, *, verify: bool) -> None:
     storage, listing = versions.storage, versions.listing()
     with FilmBar(sum(entry["nsamples"] for entry in entries(listing)), "clips") as bar:
         hold = keep_version(versions, name, bar.seen, verify=verify)
-    click.echo(f"version {hold.version} is kept as {name}, with {count(hold.clips)} clips:")
+    click.echo(f"version {hold.version} is kept as {name}, with {counted(hold.clips, 'clip')}:")
     for split in listing:
         folder = inside(versions.folder(name), split)
         shards = URLS_FILE if storage.exists(f"{folder}/{URLS_FILE}") else "*.tar"
@@ -48,7 +48,7 @@ def _print_versions(versions: Versions) -> None:
     for each in found:
         title = f"{each.version} (newest)" if each.is_newest else each.version
         sizes = f"{size(each.bytes)}, of which {size(each.own_bytes)} in no other version"
-        click.echo(f"  {title}: {count(each.clips)} clips, {sizes}")
+        click.echo(f"  {title}: {counted(each.clips, 'clip')}, {sizes}")
         for hold in each.holds:
             holder = f" by {hold.holder}" if hold.holder else ""
             click.echo(f"    {hold.name}: held{holder} since {hold.since.partition('T')[0]}")

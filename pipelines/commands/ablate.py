@@ -14,13 +14,14 @@ from curation.cluster.connection import ClusterError, cluster
 from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.rules import Rules, parse_rules
 from curation.fetch.path_option import LocalPath
+from curation.plural import plural
 from pipelines.ablation import page, raters
 from pipelines.ablation.page import FEW_FILMS
 from pipelines.ablation.study import Asked, Outcome, Study, StudyError, prepare, run
 from pipelines.ablation.trials import Progress, Start, TrialError, is_done, start_here, start_on_ray
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import check_name, read_decision
-from pipelines.catalog.words.formatting import clock, count
+from pipelines.catalog.words.formatting import clock, count, counted
 from pipelines.commands.decide import ablate_command, as_table, plainly
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.resources.share import NOTHING, Claim, Need
@@ -130,7 +131,8 @@ def _fair_share(gpus: int) -> Iterator[None]:
 def _planned(study: Study, at_once: int) -> str:
     """What is going to be trained, and how long that takes."""
     lines = [
-        f"{each.name}: {len(each.subsets)} subsets x {study.asked.seeds} seeds of {count(each.size)} clips; "
+        f"{each.name}: {len(each.subsets)} subsets x {plural(study.asked.seeds, 'seed')} of "
+        f"{counted(each.size, 'clip')}; "
         f"{count(each.held_out)} more are held out"
         for each in study.comparisons
     ]
@@ -157,7 +159,7 @@ def _run(study: Study, start: Start, at_once: int, with_raters: bool, save: str 
             if progress.finished is not None:
                 left = f", about {clock(progress.left_s)} left" if progress.left_s else ""
                 name = progress.finished.relative_to(study.folder)
-                bar.print(f"{name} is done: {progress.ended} of {progress.trials} models{left}", error=True)
+                bar.print(f"{name} is done: {progress.ended} of {plural(progress.trials, 'model')}{left}", error=True)
 
         outcomes = run(study, start, at_once, show)
     rated = {}

@@ -17,6 +17,7 @@ from curation.cuts import detector
 from curation.cuts.cut import CutDetector
 from curation.errors import CannotDecode
 from curation.fetch.path_option import LocalPath
+from curation.plural import plural
 from curation.source import MOTION_FPS, damage_in
 from curation.video.combing import CombWatch
 from curation.video.frames import FilmFrames
@@ -137,7 +138,7 @@ def _clip(
     made_s = float(sum(c.span.end_pts - c.span.start_pts for c in made) * info.time_base)
     copied_s = sum(each.copied_s for each in made)
     bar.print(
-        f"{file}: {info.footage_s:.2f} s, {len(cuts)} cuts, {len(made)} clips in {stem.parent}\n"
+        f"{file}: {info.footage_s:.2f} s, {plural(len(cuts), 'cut')}, {plural(len(made), 'clip')} in {stem.parent}\n"
         f"  {mode}: {copied_s:.2f} s copied, {made_s - copied_s:.2f} s re-encoded\n"
         + _yield_table(plans, mode, lost_error_s=float(plans[mode].kept_pts * info.time_base) - made_s)
     )

@@ -9,6 +9,7 @@ from curation.cuts.cascade.detector import LearnedDetector
 from curation.cuts.cut import Cut, CutDetector, Seen
 from curation.cuts.margins import cuts_for_job
 from curation.errors import CannotDecode
+from curation.plural import plural
 from curation.video.probe import VideoInfo, probe
 
 _MIN_S = 2.0  # a job's default `clips.min`
@@ -66,7 +67,9 @@ def _as_object(file: str, info: VideoInfo, found: list[Cut], doubtful: list[Cut]
 
 def _as_table(file: str, info: VideoInfo, found: list[Cut], doubtful: list[Cut]) -> str:
     rate = f"{float(info.nominal_rate):.3f}".rstrip("0").rstrip(".")
-    lines = [f"{file}: {info.frames} frames, {rate} fps, {info.duration_s:.2f} s, {len(found)} cuts"]
+    lines = [
+        f"{file}: {plural(info.frames, 'frame')}, {rate} fps, {info.duration_s:.2f} s, {plural(len(found), 'cut')}"
+    ]
     if found:
         lines.append(f"  {'time':>10}  {'frame':>7}  {'kind':<7}  {'mixed frames':<15}  sure")
     for cut in found:

@@ -40,7 +40,7 @@ from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.tables.read import raise_if_damaged
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.words.filters import recorded_filters
-from pipelines.catalog.words.formatting import by_hand_words, clock, count, percent, repair_words, rule_words
+from pipelines.catalog.words.formatting import by_hand_words, clock, count, counted, percent, repair_words, rule_words
 from pipelines.catalog.words.formatting import size as file_size
 from pipelines.catalog.words.reasons import reason_words
 from pipelines.commands import _sampling, _versions, trainer_folder
@@ -188,7 +188,7 @@ def as_table(summary: dict[str, Any], known: Sequence[Score] = ()) -> str:
     kept_s = recorded_yield_s(summary)
     share = kept_s / seconds["candidates"] if seconds["candidates"] else None
     lines = [
-        f"decision {summary['name']}: {count(clips['kept'])} of {count(clips['candidates'])} clips kept, "
+        f"decision {summary['name']}: {count(clips['kept'])} of {counted(clips['candidates'], 'clip')} kept, "
         f"{clock(kept_s)} of {clock(seconds['candidates'])} ({percent(share)})"
     ]
     if words := by_hand_words(summary):
@@ -206,7 +206,7 @@ def as_table(summary: dict[str, Any], known: Sequence[Score] = ()) -> str:
         for clips, *others in rows:
             lines.append("  ".join(["", clips.rjust(widths[0]), *map(str.ljust, others, widths[1:])]).rstrip())
     for name, stopped in summary["gates"].items():
-        lines.append(f"  gate {name}: {count(stopped)} clips")
+        lines.append(f"  gate {name}: {counted(stopped, 'clip')}")
     return "\n".join([*lines, *_sampling.lines(summary)])
 
 
@@ -322,18 +322,18 @@ def export_command(
         )
     shards = len(made["shardlist"])
     click.echo(
-        f"{dataset}/shards/{name}: {count(shards)} shard{'s' * (shards != 1)}, {count(made['clips'])} clips, "
+        f"{dataset}/shards/{name}: {count(shards)} shard{'s' * (shards != 1)}, {counted(made['clips'], 'clip')}, "
         f"{clock(made['seconds'])}, {file_size(made['bytes'])}, version {made['version']}"
     )
     for split, part in made.get("splits", {}).items():
-        click.echo(f"  {split}/: {count(part['clips'])} clips, {clock(part['seconds'])}")
+        click.echo(f"  {split}/: {counted(part['clips'], 'clip')}, {clock(part['seconds'])}")
     for warning in made.get("warnings", ()):
         click.echo(f"warning: {warning}", err=True)
     if not made["clips"] and not made["errors"]:
         click.echo(f"warning: decision {name!r} keeps no clip, so there is nothing to train on", err=True)
     if made["errors"]:
         listed = f"shards/{name}/{'*/' * ('splits' in made)}errors.parquet"
-        click.echo(f"{count(made['errors'])} clips could not be exported: see {listed}", err=True)
+        click.echo(f"{counted(made['errors'], 'clip')} could not be exported: see {listed}", err=True)
     if made["errors"] or made.get("damaged_holds"):
         sys.exit(1)
 

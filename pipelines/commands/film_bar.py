@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Self
 
 import click
 
+from curation.plural import plural
+
 if TYPE_CHECKING:
     from rich.progress import Progress
 
@@ -34,7 +36,8 @@ class FilmBar:
     def seen(self, films: float) -> None:
         """How many films are done, parts of films included."""
         if self._bar is not None and self._task is not None:
-            self._bar.update(self._task, completed=films, description=f"{int(films)}/{self._films} {self._unit}")
+            total = plural(self._films, self._unit.removesuffix("s"))
+            self._bar.update(self._task, completed=films, description=f"{int(films)}/{total}")
 
     def part(self, film: int) -> Callable[[float], None]:
         """Takes how much of a film (counted from 0) is done, from 0 to 1; those before it are."""

@@ -7,7 +7,8 @@ import click
 from rich.console import Console
 from rich.table import Table
 
-from pipelines.catalog.words.formatting import count, size
+from curation.plural import plural
+from pipelines.catalog.words.formatting import count, counted, size
 from pipelines.commands.curate import refuse
 from pipelines.job.plan import HOURS_PER_YEAR, CorpusPlan, Node, PlanError, make_plan, measured
 from pipelines.spec import SpecError, read_spec
@@ -73,7 +74,8 @@ def plan_command(
     show(found, rates.video_s, decision)
     if within_h is not None and found.total_hours > within_h:
         click.echo(
-            f"warning: the work of single processes does not fit into {days:g} days, however many nodes there are"
+            f"warning: the work of single processes does not fit into {plural(days, 'day')}, "
+            "however many nodes there are"
         )
 
 
@@ -98,7 +100,9 @@ def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
         console.print(f"GPU hours          {', '.join(on_gpus)}")
     elif plan.gpus:
         console.print("GPU hours          not counted: the sample ran on no GPU. Curate it on one to plan with them.")
-    console.print(f"as the spec is     {_span(plan.hours)} on {plan.nodes} nodes; {plan.bottleneck} is the bottleneck")
+    console.print(
+        f"as the spec is     {_span(plan.hours)} on {plural(plan.nodes, 'node')}; {plan.bottleneck} is the bottleneck"
+    )
     if plan.hours > 1.5 * plan.balanced_hours:
         actors = {group.name: group.balanced for group in plan.groups}[plan.bottleneck]
         key = _KEYS.get(plan.bottleneck, f"resources.scorers.{plan.bottleneck}.actors")
@@ -116,7 +120,7 @@ def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
     cost = "" if plan.total_cost is None else f", costs {count(plan.total_cost)}"
     console.print(f"in all             {_span(plan.total_hours)}{cost}")
     kept = "" if decision is None else f", kept by decision {decision}"
-    made = f"{count(plan.clips)} clips, {count(plan.clip_hours)} h"
+    made = f"{counted(plan.clips, 'clip')}, {count(plan.clip_hours)} h"
     console.print(f"comes out          {made}{kept}")
     console.print(f"storage            {size(round(sum(plan.disk)))}: {plan.disk}")
     for name in plan.unexported:
@@ -143,5 +147,5 @@ def _span(hours: float) -> str:
 
 
 def _price(plan: CorpusPlan) -> str:
-    gpus = f", {plan.gpus:g} GPUs" if plan.gpus else ""
+    gpus = f", {plural(plan.gpus, 'GPU')}" if plan.gpus else ""
     return gpus + ("" if plan.cost is None else f", costs {count(plan.cost)}")

@@ -9,7 +9,7 @@ import click
 from click.core import ParameterSource
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.words.formatting import clock, count, percent
+from pipelines.catalog.words.formatting import clock, count, counted, percent
 from pipelines.trainers.all import TRAINERS
 
 if TYPE_CHECKING:
@@ -178,12 +178,12 @@ def _outcome(written: "Written", folder: str) -> str:
     if written.of_others:
         said.append(f"{count(written.of_others)} from other datasets stay")
     if written.captions_kept:
-        said.append(f"{count(written.captions_kept)} captions left as you changed them")
+        said.append(f"{counted(written.captions_kept, 'caption')} left as you changed them")
     if written.captions_restored:
         said.append(f"{count(written.captions_restored)} deleted captions written again")
     said += [f"your caption {name} fits no video now and is not used" for name in written.captions_unused]
     if written.uncaptioned:
-        said.append(f"{count(written.uncaptioned)} pieces could not be captioned and have their clip's caption")
+        said.append(f"{counted(written.uncaptioned, 'piece')} could not be captioned and have their clip's caption")
     said += [f"your changed file is now {name}" for name in written.set_aside]
     return ", ".join(said)
 

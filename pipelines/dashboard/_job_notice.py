@@ -20,7 +20,7 @@ def read_job(dataset: Dataset) -> LiveJob | None:
 
 
 def job_words(job: LiveJob) -> str:
-    done = f"{formatting.count(job.sources_done)} of {formatting.count(job.sources)} {job.unit} done"
+    done = f"{formatting.count(job.sources_done)} of {formatting.counted(job.sources, job.unit.removesuffix('s'))} done"
     if not job.running:
         why = job.ended or f"no progress for {formatting.clock(job.silent_s)}"
         return f"The job stopped before it was finished ({why}), with {done}. {job.how_to_resume}"

@@ -104,7 +104,8 @@ class LivePage:
         if t1 <= t0 or s1 <= s0:
             return "measuring the speed …"
         clips_per_minute = 60 * (clips1 - clips0) / (t1 - t0)
-        return f"{(s1 - s0) / (t1 - t0):.1f} video-hours per hour, {clips_per_minute:.0f} clips a minute"
+        clips = formatting.clip_count(round(clips_per_minute))
+        return f"{(s1 - s0) / (t1 - t0):.1f} video-hours per hour, {clips} a minute"
 
     def _read(self) -> "_Seen":
         scores, job = self.data.refresh(), read_live(self.data.dataset.storage)

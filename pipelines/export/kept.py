@@ -3,6 +3,7 @@
 from typing import Any
 
 from curation.moved import former
+from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError
 
 __getattr__ = former(__name__, "pipelines.trainers.kept")
@@ -12,7 +13,8 @@ def check_none_gone(dataset: str | Dataset, record: dict[str, Any], found: int) 
     """Raises DatasetError if a decision keeps more clips than were `found` in the dataset."""
     if gone := record["clips"]["kept"] - found:
         raise DatasetError(
-            f"{dataset}: decision {record['name']!r} keeps {gone} clips that the dataset no longer has: decide again"
+            f"{dataset}: decision {record['name']!r} keeps {plural(gone, 'clip')} that the dataset no longer has: "
+            "decide again"
         )
 
 
@@ -21,7 +23,7 @@ def secrets_warning(clips: int) -> list[str]:
     if not clips:
         return []
     return [
-        f"the URLs of {clips} clips have a password, signature or token, which this export leaves out. The dataset's "
-        "tables still hold them, and so do earlier exports and reports by Clipmill 0.6 or older: if you have shared "
-        "one, replace it and revoke those credentials"
+        f"the URLs of {plural(clips, 'clip')} have a password, signature or token, which this export leaves out. "
+        "The dataset's tables still hold them, and so do earlier exports and reports by Clipmill 0.6 or older: if you "
+        "have shared one, replace it and revoke those credentials"
     ]

@@ -13,6 +13,7 @@ from curation.fetch.archives import Archive, Stored
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import local_path
 from curation.fetch.member import Member, member_of
+from curation.plural import plural
 from pipelines.inputs import _sidecars
 from pipelines.inputs._metadata import Metadata, may_be_metadata, with_former_sidecar
 from pipelines.inputs._trash import Trash, is_trash
@@ -110,7 +111,9 @@ def _listing(asked: Member, reading: Reading) -> Listing:
                         said = f"its sidecars exceed the limit of {_SIDECARS_BYTES >> 30} GiB; set input.sidecars=false"
                         raise CannotDecode("too_large", f"{asked.archive}: {said}")
             found.remarks += [f"left out {archive.skipped} links or special files"] * bool(archive.skipped)
-            found.remarks += [f"{repeated} members are replaced by later ones of the same name"] * bool(repeated)
+            found.remarks += [
+                f"{plural(repeated, 'member is', 'members are')} replaced by later ones of the same name"
+            ] * bool(repeated)
     except (CannotDecode, Forbidden) as error:
         found.error = str(error)
         found.remarks.append(found.error.removeprefix(f"{asked.archive}: "))

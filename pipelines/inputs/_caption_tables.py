@@ -20,6 +20,7 @@ from curation.dataset.lists import ListError, suffix_of
 from curation.dataset.path_lines import split_line
 from curation.dataset.records import Records, read_records
 from curation.fetch.location import local_path
+from curation.plural import plural
 from pipelines.inputs._rows import Rows
 from pipelines.inputs._sidecars import decoded
 from pipelines.inputs._tree import Tree
@@ -156,7 +157,10 @@ def paired_lines(path: str, beside: Collection[str], tree: Tree, reading: Readin
     ):
         videos, captions = (list(filter(str.strip, lines)) for lines in (videos, captions))
     if len(videos) != len(captions):
-        reading.say(f"{other}: its captions are not used: it has {len(captions)} lines for {len(videos)} videos")
+        reading.say(
+            f"{other}: its captions are not used: it has {plural(len(captions), 'line')} for "
+            f"{plural(len(videos), 'video')}"
+        )
         return None
     return _captioned([split_line(video.strip()).path for video in videos], captions, reading)
 

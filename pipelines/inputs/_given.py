@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from curation.dataset.entries import CAPTION, values_by_span
 from curation.dataset.schema import CONTENT_ID
 from curation.fetch.store_urls import StoreUrl
+from curation.plural import plural
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs.found import Found, former_digest, tables
@@ -107,12 +108,13 @@ class Parts:
             unchanged |= _curated_without_sidecars([uri for (uri,) in changed], dataset)
             changed, kept = [row for row in changed if row[0] not in unchanged], kept + len(unchanged)
         what = "spans, captions or columns"
-        said = [f"the {what} of {len(changed)} videos have changed; they are curated again"] * bool(changed)
+        said = [f"the {what} of {plural(len(changed), 'video')} have changed; they are curated again"] * bool(changed)
         if changed and self.have_spans():
             said.append("if a video's spans changed, its clips get new ids; manual choices stay with their frames")
         if kept:
             said.append(
-                f"{kept} videos keep the clips of an earlier run, which did not have their present {what}; "
+                f"{plural(kept, 'video keeps', 'videos keep')} the clips of an earlier run, "
+                f"which did not have their present {what}; "
                 "to apply these, curate into a new folder"
             )
         return [failed_row(uri, CHANGED, f"its {what} have changed", input_hash=-1) for (uri,) in changed], said

@@ -11,6 +11,7 @@ from curation.dataset.lists import suffix_of
 from curation.dataset.records import read_records
 from curation.fetch.location import file_system
 from curation.fetch.store_urls import is_below
+from curation.plural import plural
 from pipelines.inputs._files import uri_of
 from pipelines.inputs.found import Reading
 
@@ -34,7 +35,9 @@ def lists_in(fs: fsspec.AbstractFileSystem, path: str, reading: Reading, skip: s
     kinds = sorted(map(sorted, by_suffix.values()), key=len, reverse=True)
     found = next((files for files in kinds if _names_videos(files[0], reading)), [])
     if found and (others := [file for files in kinds if files is not found for file in files]):
-        reading.say(f"{path}: read as a list in {len(found)} files, without {len(others)} others such as {others[0]}")
+        reading.say(
+            f"{path}: read as a list in {plural(len(found), 'file')}, without {len(others)} others such as {others[0]}"
+        )
     return found
 
 

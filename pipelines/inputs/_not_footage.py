@@ -13,6 +13,7 @@ import numpy as np
 
 from curation.clips.mark import has_mark
 from curation.fetch.location import local_path
+from curation.plural import plural
 from pipelines.inputs._trash import Trash, is_trash
 from pipelines.inputs._unfinished import unfinished
 from pipelines.inputs.found import Found
@@ -99,7 +100,10 @@ class NotFootage:
         if self._trash is not None:
             self._trash.report(self.top, say)
         if self._split:
-            say(f"{self.top}: left out {self._split} clips that `clipmill clip` has cut out of its other videos")
+            say(
+                f"{self.top}: left out {plural(self._split, 'clip')} that `clipmill clip` has cut out of its other "
+                "videos"
+            )
 
     def _stored_clips(self, folder: str, names: Collection[str]) -> set[str]:
         """The tars of a dataset's `media/`, `shards/` and `versions/`."""

@@ -20,6 +20,7 @@ from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.member import Member
 from curation.fetch.signature import VIDEO_SUFFIXES
+from curation.plural import plural
 from pipelines.inputs.columns import Columns
 from pipelines.inputs.found import Found, Reading, version_of
 
@@ -145,7 +146,9 @@ class Rows:
             self._reading.say(f"{self._name}: gives no captions; if its column {likely[0]} holds them: --set {setting}")
         self._reading.reads_more |= self._layout.reads_more
         if self._without_spans:
-            self._reading.say(f"{self._name}: left out {self._without_spans} rows whose list of spans is empty")
+            self._reading.say(
+                f"{self._name}: left out {plural(self._without_spans, 'row')} whose list of spans is empty"
+            )
 
     def _check(self, records: Records) -> None:
         """Only the first rows: later ones of a JSON list may leave keys out."""

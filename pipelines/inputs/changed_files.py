@@ -20,6 +20,7 @@ from curation.fetch.input_policy import Forbidden
 from curation.fetch.local_file import fetched
 from curation.fetch.location import local_path
 from curation.fetch.version import checksum
+from curation.plural import plural
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs._given import CHANGED
@@ -52,7 +53,7 @@ def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Calla
         changed.update(row["source_uri"] for row, is_same in some if is_same is False)
         show(done := done + len(some), len(touched))
     curated = _having(sources.filter(pc.field("status") == "ok"), "source_uri", list(changed))
-    remarks = [f"the content of {len(curated)} videos has changed; they are curated again"] if curated else []
+    remarks = [f"the content of {plural(len(curated), 'video')} has changed; they are curated again"] if curated else []
     if finished:
         remarks.append(f"{len(finished)} downloads have finished; the clips of their unfinished files are removed")
     changed.update(work.copies_of([*changed, *finished]))

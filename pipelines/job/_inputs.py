@@ -8,6 +8,7 @@ from curation.dataset.entries import CAPTION, types_of
 from curation.dataset.list_layout import plain_name
 from curation.fetch.opt_out import SKIP
 from curation.fetch.store_urls import distinct
+from curation.plural import plural
 from curation.scorers.captions.fields import is_field
 from curation.scoring.dependencies import columns_of
 from pipelines.catalog.dataset import Dataset
@@ -118,7 +119,9 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
     work = survey(named, dataset, spec.input.retry_failed)
     if moved := moved_files(work, dataset, spec.input.fps, compared):
         rename_sources(dataset, moved)
-        named.remarks.append(f"{len(moved)} videos were renamed or moved; they keep their clips")
+        named.remarks.append(
+            f"{plural(len(moved), 'video was', 'videos were')} renamed or moved; they keep their clips"
+        )
         work = survey(named, dataset, spec.input.retry_failed)
     changed, remarks = changed_files(work, dataset, spec.input.fps, compared)
     named.remarks += remarks

@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from curation.clips.delivery import COLUMNS, MAX_LOSS, plan_delivery
 from curation.dataset.timings import custom_timings
 from curation.decisions.source_table import COSTS
+from curation.plural import plural
 from curation.scorers.built_in import SCORERS
 from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import by_stage
@@ -373,7 +374,8 @@ def _allocated(
     on_gpus = allocate(Share(), described, {name: demands[name] for name in gpu_hours})
     if on_gpus.missing:
         raise PlanError(
-            f"{', '.join(on_gpus.missing)} would not fit on {int(nodes * node.gpus)} GPUs of {node.gpu_gb:g} GB"
+            f"{', '.join(on_gpus.missing)} would not fit on {plural(int(nodes * node.gpus), 'GPU')} of {node.gpu_gb:g} "
+            "GB"
         )
     whole = allocate(Share(), described, demands, on_gpus.actors)
     sized = {

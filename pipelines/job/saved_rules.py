@@ -10,6 +10,7 @@ from typing import Any
 from curation.dataset.schema import BY_HAND
 from curation.decisions.by_part import Scores
 from curation.decisions.rules import RulesError, parse_rules
+from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.words.formatting import some_of
@@ -81,7 +82,8 @@ class SavedChanges:
         lines = [f"{effect}: {some_of(names)}" for effect, names in effects.items() if names]
         if self._kept_clips is not None:
             lines.append(
-                f"keeps {record['clips']['kept']} clips with the newest preset, and kept {self._kept_clips} before"
+                f"keeps {plural(record['clips']['kept'], 'clip')} with the newest preset, "
+                f"and kept {self._kept_clips} before"
             )
         return [f"decision {self._name}: {line}" for line in lines]
 

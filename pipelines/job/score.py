@@ -13,6 +13,7 @@ from curation.decisions.clip_ids import id_numbers
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import checksum
 from curation.moved import former
+from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
 from pipelines.catalog.queries.cache import Catalog, open_catalog
@@ -144,5 +145,7 @@ def _said(unscored: Unscored, decision: str) -> list[str]:
         lines.append(f"scored again ({unscored.stale}): clips whose scores saw {seen}")
     if not unscored.parts:
         have = unscored.all - unscored.left_out["gate"] - unscored.left_out["media"]
-        lines.append(f"nothing to score: {have} of {unscored.all} clips have all of these scores")
+        lines.append(
+            f"nothing to score: {have} of {plural(unscored.all, 'clip has', 'clips have')} all of these scores"
+        )
     return lines

@@ -4,6 +4,7 @@ import shutil
 import time
 
 from curation.dataset.storage import Storage
+from curation.plural import plural
 from pipelines.errors import Refused
 from pipelines.job.status.live import Progress
 from pipelines.spec import Spec
@@ -23,7 +24,7 @@ def check_space(storage: Storage, sources: int, size: int, growth: float = 1.0) 
     if not (storage.is_local and sources):
         return []
     free, expected = _free_bytes(storage), growth * size + _SPARE_BYTES
-    need = f"{_gigabytes(free)} free, the clips of {sources} sources may need {_gigabytes(expected)}"
+    need = f"{_gigabytes(free)} free, the clips of {plural(sources, 'source')} may need {_gigabytes(expected)}"
     if free < size + _SPARE_BYTES:
         raise Refused(f"{storage.root}: no space: {need}; free some, or choose another output folder")
     return [f"{storage.root}: little space: {need}"] if free < expected else []

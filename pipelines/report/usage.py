@@ -14,6 +14,7 @@ from typing import Any, Literal
 from pydantic import TypeAdapter, ValidationError
 
 from curation.dataset.storage import Storage
+from curation.plural import plural
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 NAME = "usage.json"
@@ -227,7 +228,7 @@ class Usage:
     def gpu_words(self, is_recent: bool = False) -> str:
         """How much of the GPUs' time was used."""
         if is_recent:
-            return f"{self.gpus:.3g} GPUs, in use {_percent(self.gpu_busy)} of the time."
+            return f"{plural(float(format(self.gpus, '.3g')), 'GPU')}, in use {_percent(self.gpu_busy)} of the time."
         used_h, idle_h = self.gpu_used_s / 3600, (self.gpu_s - self.gpu_used_s) / 3600
         return f"GPU hours: {used_h:,.2f} used ({_percent(self.gpu_busy)}), {idle_h:,.2f} idle."
 

@@ -25,6 +25,7 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.column_reader import SchemaError, open_columns
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
+from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError, is_compacted
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.search.embedding_file import (
@@ -107,11 +108,11 @@ def build_indexes(
     probe = f"{FOLDER}/{uuid.uuid4().hex}"
     storage.write(probe, b"")
     storage.remove(probe)
-    say(f"building the search index of {sum(file.clips for file in files)} clips")
+    say(f"building the search index of {plural(sum(file.clips for file in files), 'clip')}")
     said_at = time.monotonic()
     for done, _ in enumerate(over_parts(_build, files, storage.uri, step="building the search index"), 1):
         if time.monotonic() > said_at + _PROGRESS_S:
-            say(f"search index: {done} of {len(files)} files")
+            say(f"search index: {done} of {plural(len(files), 'file')}")
             said_at = time.monotonic()
 
 

@@ -8,6 +8,7 @@ from datetime import datetime
 
 from curation.cluster.connection import KEPT
 from curation.fetch.input_policy import VARIABLE, InputPolicy
+from curation.plural import plural
 from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, Reservation, UnknownRayJob
 from pipelines.service import _samples
 from pipelines.service._admission import check_scorers
@@ -69,7 +70,7 @@ class Scheduler:
         reserved = self._reservation(record)
         if reserved is None or not reserved.is_pending:
             return None
-        wanted = f"{reserved.gpus:g} GPUs" if reserved.gpus else f"{reserved.cpus:g} CPUs"
+        wanted = plural(reserved.gpus, "GPU") if reserved.gpus else plural(reserved.cpus, "CPU")
         if others := sorted(each.id for each in self._active() if each.id != record.id):
             return f"waits for {wanted} at once, until there is room beside {' and '.join(others)}"
         return f"waits for {wanted} at once: its nodes have yet to start, or are used from outside the service"

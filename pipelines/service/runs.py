@@ -10,6 +10,7 @@ import yaml
 from curation.data_files import read_yaml
 from curation.dataset.storage import Storage
 from curation.fetch.input_policy import InputPolicy
+from curation.plural import plural
 from pipelines.job.cluster.ray_jobs import RayJobs
 from pipelines.job.resources.nodes import largest, total
 from pipelines.service._admission import job_name, live_nodes
@@ -116,7 +117,7 @@ def check_run(
     all_cpus, all_gpus = largest(total(nodes))
     uses_gpus = all_gpus > 0 if order.gpus is None else order.gpus
     if uses_gpus and least > all_gpus:
-        said = f"too few GPUs: the run has {least} workers, and the cluster has {all_gpus:g} GPUs"
+        said = f"too few GPUs: the run has {plural(least, 'worker')}, and the cluster has {plural(all_gpus, 'GPU')}"
         raise JobError(422, f"{said}; use fewer workers, or no GPUs", {"workers": said})
     answer = ask_trainer(
         "check", text=yaml.safe_dump(data), roots=run_policy(policy, root).roots, datasets=root.url(),
@@ -124,7 +125,7 @@ def check_run(
     )  # fmt: skip
     cpus = least * answer["cores"]
     if cpus > all_cpus:
-        said = f"too few CPUs: {least} workers need {cpus}, and the cluster has {all_cpus:g}"
+        said = f"too few CPUs: {plural(least, 'worker needs', 'workers need')} {cpus}, and the cluster has {all_cpus:g}"
         raise JobError(422, f"{said}; use fewer workers", {"workers": said})
     reads = _folders_among(answer["places"], root)
     gpus = least if uses_gpus else 0

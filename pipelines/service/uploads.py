@@ -13,6 +13,7 @@ from typing import IO
 
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.fetch.location import is_unicode
+from curation.plural import plural
 from pipelines.catalog.words import formatting
 from pipelines.errors import Refused
 from pipelines.inputs.folder import has_films_name
@@ -80,7 +81,7 @@ class Uploads:
                     if file.tell() > size:
                         break
                 if file.tell() != size:
-                    raise JobError(400, f"{name} did not arrive with its {size} bytes; send it again")
+                    raise JobError(400, f"{name} did not arrive with its {plural(size, 'byte')}; send it again")
                 await asyncio.to_thread(self._commit, record, name, file)
         except (FileExistsError, NotADirectoryError, IsADirectoryError):
             raise JobError(409, f"{name}: {job} has a file or folder of that name; rename it") from None

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from curation.plural import plural
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.trainers.plan import ExportPlan, Planned
 from pipelines.trainers.target import Trainer
@@ -15,21 +16,27 @@ def notes(plan: ExportPlan, trainer: Trainer) -> list[str]:
     found = [plan.model.advice] if plan.model.advice else []
     if uneven := sum(_juddering(clip, rate) for clip in plan.clips):
         if plan.clips[0].even_motion:
-            found.append(f"{uneven} of {sum(sizes)} files get interpolated frames, for even motion at {rate} fps")
+            found.append(
+                f"{uneven} of {plural(sum(sizes), 'file gets', 'files get')} interpolated frames, "
+                f"for even motion at {rate} fps"
+            )
         else:
             found.append(
-                f"{uneven} of {sum(sizes)} files judder, as their frame rate is not a multiple of {rate} fps; "
+                f"{uneven} of {plural(sum(sizes), 'file judders', 'files judder')}, "
+                f"as their frame rate is not a multiple of {rate} fps; "
                 "--even-motion interpolates frames instead"
             )
     if silent := sum(len(clip.stretches) for clip in plan.clips if clip.silent):
         found.append(
-            f"{silent} of {sum(sizes)} files have no audio and get a silent track, or the trainer would skip them; "
+            f"{silent} of {plural(sum(sizes), 'file has', 'files have')} no audio and get a silent track, "
+            "or the trainer would skip them; "
             "to train on video alone, pass --skip-audio to preprocess.sh and remove training_strategy.audio"
         )
     found += _audio_notes(plan, trainer, sum(sizes)) + _caption_notes(plan, sum(sizes))
     if masked := sum(map(bool, plan.masks().values())):
         found.append(
-            f"{masked} of {sum(sizes)} files show overlays, which their loss masks leave out of training; "
+            f"{masked} of {plural(sum(sizes), 'file shows', 'files show')} overlays, "
+            "which their loss masks leave out of training; "
             "keep `mask_path` in the dataset configuration"
         )
     batch_size = trainer.batch_size
@@ -49,7 +56,9 @@ def notes(plan: ExportPlan, trainer: Trainer) -> list[str]:
 def _audio_notes(plan: ExportPlan, trainer: Trainer, files: int) -> list[str]:
     found, audible = [], [clip for clip in plan.clips if clip.row["has_audio"] and not clip.mute]
     if plan.model and not plan.model.learns_silence and (without := files - _files(audible)):
-        found.append(f"{without} of {files} files have no audio or only silence; they get no audio track")
+        found.append(
+            f"{without} of {plural(files, 'file has', 'files have')} no audio or only silence; they get no audio track"
+        )
     has_audio_loss = plan.model is not None and plan.model.makes_audio
     if has_audio_loss and not trainer.mixes_audio and 0 < _files(audible) < files:
         found.append(
@@ -61,11 +70,15 @@ def _audio_notes(plan: ExportPlan, trainer: Trainer, files: int) -> list[str]:
         effects.append("they may end in the middle of a sentence")
     if untranscribed and effects:
         found.append(
-            f"{untranscribed} of {files} files have audio but no transcript, so {' and '.join(effects)}; "
+            f"{untranscribed} of {plural(files, 'file has', 'files have')} audio but no transcript, "
+            f"so {' and '.join(effects)}; "
             "add it with clipmill score and --set models.roles.transcript=whisper_base"
         )
     if cut := sum(len(clip.mid_sentence) for clip in plan.clips):
-        found.append(f"{cut} of {files} files end in the middle of a sentence, as none of the lengths reaches a pause")
+        found.append(
+            f"{cut} of {plural(files, 'file ends', 'files end')} in the middle of a sentence, "
+            "as none of the lengths reaches a pause"
+        )
     return found
 
 
@@ -75,10 +88,14 @@ def _caption_notes(plan: ExportPlan, files: int) -> list[str]:
     found = []
     undescribed = _files(clip for clip in plan.clips if not clip.caption)
     if "caption" in plan.template.fields and undescribed:
-        found.append(f"{undescribed} of {files} captions do not describe the scene, as their clips have no caption")
+        found.append(
+            f"{undescribed} of {plural(files, 'caption does', 'captions do')} not describe the scene, "
+            "as their clips have no caption"
+        )
     if anew := sum(not piece.is_whole for clip in plan.clips if clip.anew for piece in clip.pieces(plan.model)):
         found.append(
-            f"{anew} of {files} files are pieces of a longer clip and get their own caption from the job's captioner; "
+            f"{anew} of {plural(files, 'file is', 'files are')} pieces of a longer clip and get their own caption from "
+            "the job's captioner; "
             "--no-piece-captions skips that"
         )
     return found

@@ -13,6 +13,7 @@ from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan
 from curation.clips.mask import mask_between
 from curation.dataset.schema import CAPTIONS, clip_caption
 from curation.decisions.crop import masks_overlays
+from curation.plural import plural
 from curation.scorers.transcript import words
 from curation.url_secrets import without_secrets
 from curation.weights.registry import Choice
@@ -345,7 +346,7 @@ def _cut(
         long_enough = {name: shape for name, shape in shapes.items() if shape[1] >= found.lengths[0]}
         chosen = found.sizing.assign(long_enough, model.size_step_px, _staying(found.sizing, clips))
         found.notes += size_notes(found.sizing, long_enough, chosen, model.size_step_px)
-    shortest = f"{TOO_SHORT} {found.lengths[0]} frames ({found.lengths[0] / model.rate_fps:.1f} s)"
+    shortest = f"{TOO_SHORT} {plural(found.lengths[0], 'frame')} ({found.lengths[0] / model.rate_fps:.1f} s)"
     if lengths[0] == model.shortest and not model.only_lengths:
         shortest += "; --frames takes shorter ones"
     for row, text in clips:
@@ -358,7 +359,7 @@ def _cut(
         else:
             _add(found, model, Planned(row, text, its_size, label=model.label), pieces, frames[row["clip_id"]])
     if not found.clips:
-        raise DatasetError(f"all {len(clips)} clips are left out: {'; '.join(found.reasons())}")
+        raise DatasetError(f"all {plural(len(clips), 'clip is', 'clips are')} left out: {'; '.join(found.reasons())}")
     sets = {choose(counts, model, most) for most in range(1, MOST + 1)} | {(model.longest,)}
     for other in sorted(sets - {found.lengths}, key=lambda each: (len(each), each)):
         found.others[other] = kept(counts, other) / model.rate_fps
@@ -444,7 +445,8 @@ def _lengths(buckets: Collection[Bucket], model: Model) -> Lengths:
 def _too_small(clips: int, longest: int, shortest: int, model: Model) -> str:
     """What is wrong when no clip can be used, and the way out."""
     said = (
-        f"all {clips} clips are smaller than {model.size_step_px} pixels or shorter than {shortest} frames "
+        f"all {plural(clips, 'clip is', 'clips are')} smaller than {model.size_step_px} pixels or shorter than "
+        f"{plural(shortest, 'frame')} "
         f"({shortest / model.rate_fps:.1f} s at {model.rate_fps} fps); the longest has {longest}"
     )
     if longest > model.frame_step and not model.only_lengths:

@@ -9,6 +9,7 @@ import yaml
 
 import clipmill
 from curation.decisions import presets
+from curation.plural import plural
 from pipelines.job.saved_rules import filters_in
 from pipelines.spec import parse_spec
 from pipelines.spec.former_models import with_former_models
@@ -58,7 +59,7 @@ def test_adding_and_scoring_keep_them_too_and_adopting_says_what_changes(place: 
     assert f"sharpness from min 0.28 to min {newest}" in said
     adopted = clip_ids(out, "default")
     assert adopted & earlier != kept
-    assert f"keeps {len(adopted)} clips with the newest preset, and kept {before} before" in said
+    assert f"keeps {plural(len(adopted), 'clip')} with the newest preset, and kept {before} before" in said
     assert "newer version" not in run(*CURATE, "-o", out)
     assert (clip_ids(out, "default"), filters(out)["sharpness"]["min"]) == (adopted, newest)
 

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 from curation.dataset.parts import Part, Parts, canonical_uri, read_parts
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_uri
+from curation.plural import plural
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.snapshot import Stamps, table_files
 from pipelines.catalog.words.formatting import some_of
@@ -144,7 +145,8 @@ def _why_unfinished(member: Member) -> str | None:
     name = f"{member}" if partition is None else f"partition {partition} in {member}"
     if live := read_live(dataset.storage):
         state = "is unfinished, and may still be running" if live.running else "is unfinished"
-        return f"{name} {state} ({live.stage}, {live.sources_done} of {live.sources} {live.unit})"
+        total = plural(live.sources, live.unit.removesuffix("s"))
+        return f"{name} {state} ({live.stage}, {live.sources_done} of {total})"
     if dataset.storage.exists(JOURNAL):
         return f"{name} has an unfinished `clipmill remove`"
     sources = dataset.part_files("sources")

@@ -21,6 +21,7 @@ from curation.decisions.rules import RulesError
 from curation.decisions.score_table import SchemaError
 from curation.fetch.location import local_uri
 from curation.fetch.store_urls import distinct
+from curation.plural import plural
 from curation.weights.versions import REVISED, have_one_scale, second_version
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.snapshot import table_files
@@ -237,7 +238,7 @@ def _chosen_sources(run: _Run) -> MergedSources:
     if (gone := [part.uri for part in before.parts if part.key not in keys]) and (lost := len(sources.lost_ids())):
         way_out = f"merge {dataset} and the other parts into a new folder" if before.copied else "start a new folder"
         raise Refused(
-            f"{some_of(gone)}: not found, and {lost} videos of {dataset} are in no other part; "
+            f"{some_of(gone)}: not found, and {plural(lost, 'video')} of {dataset} are in no other part; "
             f"if it has moved, name its new place; else {way_out}"
         )
     if holding := [f"{member} ({number})" for member, number in zip(members, sources.removed, strict=True) if number]:
@@ -263,7 +264,10 @@ def _write_tables(
             if table_files(member.dataset) != member.files:
                 raise Refused(f"{member} changed while it was being read; merge again when it has finished")
             if rows < expected:
-                raise Refused(f"{member} is damaged: clips/ has {rows} rows, and sources/ counts {expected} clips")
+                raise Refused(
+                    f"{member} is damaged: clips/ has {plural(rows, 'row')}, "
+                    f"and sources/ counts {plural(expected, 'clip')}"
+                )
         run.progress.warnings += _check_models(members, staged, spec, run.options.mixed_models)
     except Refused:
         finish_compaction(dataset)  # deletes what is staged

@@ -20,6 +20,7 @@ from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from curation.dataset.storage import Storage
+from curation.plural import plural
 from pipelines.catalog.dataset import SCORED, Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.rows.journal import forget
 from pipelines.catalog.tables.change import Change, unchanged
@@ -152,7 +153,9 @@ def _copy_stranded(part: Dataset, plan: Removal, show: Show) -> None:
                 with opened(each.place, False, show) as merged:
                     compact(merged, copying_media(merged, only=clip_ids))
             except (DatasetError, OSError) as error:
-                need = f"{each.place} first needs a copy of {len(clip_ids)} other clips that only it still has"
+                need = (
+                    f"{each.place} first needs a copy of {plural(len(clip_ids), 'other clip')} that only it still has"
+                )
                 raise DatasetError(f"nothing was removed from {part}: {need} ({error})") from None
 
 

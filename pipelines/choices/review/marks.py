@@ -20,6 +20,7 @@ import pyarrow.compute as pc
 from curation.clips.mask import stored_mask
 from curation.errors import CannotDecode
 from curation.machine import cpu_count
+from curation.plural import plural
 from curation.scorers.overlays.agencies import Detail
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.recurring import Example, Template, detail_of, learn_templates
@@ -158,7 +159,9 @@ def apply_certain_marks(dataset: Dataset, show: Show) -> list[str]:
         untouched = (row for row in mark.missed if row["clip_id"] not in corrected)
         missed = [row for row in untouched if row["crop_area_model"].startswith(version)]
         if len(missed) > _MOST_MARKED and mark.is_certain:
-            lines.append(f"a mark was missed in {len(missed):,} videos, but a job corrects at most {_MOST_MARKED:,}")
+            lines.append(
+                f"a mark was missed in {plural(len(missed), 'video')}, but a job corrects at most {_MOST_MARKED:,}"
+            )
         elif missed and mark.is_certain:
             settle_mark(dataset, mark._replace(missed=missed), present=True)
             lines.append(f"a mark found in {len(mark.overlaid)} videos is now removed from {len(missed)} more")

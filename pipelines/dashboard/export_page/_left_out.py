@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from curation.plural import plural
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.plan import (
     DELETED,
@@ -88,4 +89,4 @@ def _shorter_length(plan: ExportPlan, clips: list[LeftOut]) -> Fix:
     if not usable:
         return Fix("Click a clip to join it with its neighbour, if they are one shot.")
     lengths = ",".join(map(str, sorted({min(usable), *plan.lengths})))
-    return Fix(button=f"Add a length of {min(usable)} frames", field="frames", value=lengths)
+    return Fix(button=f"Add a length of {plural(min(usable), 'frame')}", field="frames", value=lengths)

@@ -11,6 +11,7 @@ from curation.dataset.held_copies import HeldCopies
 from curation.dataset.shard_listing import TAR, entries
 from curation.dataset.versions import Hold, Versions
 from curation.decisions.rules import DECISION_NAME
+from curation.plural import plural
 from pipelines.catalog.dataset import DatasetError
 
 
@@ -91,7 +92,7 @@ def verify_versions(versions: Versions) -> list[str]:
 
 
 def _lost_message(versions: Versions, hold: str, shards: list[str]) -> str:
-    others = f" and {len(shards) - 1} more shards" if shards[1:] else ""
+    others = f" and {plural(len(shards) - 1, 'more shard')}" if shards[1:] else ""
     return (
         f"{versions.storage.url(versions.folder(hold))} has lost {shards[0]}{TAR}{others}: no intact copy is left; "
         f"restore {versions.storage.url(versions.pool)} from a backup, or release {hold}"

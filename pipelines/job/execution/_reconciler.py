@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
+from curation.plural import plural
 from pipelines.errors import Refused
 from pipelines.job.execution._actors import Actor, ActorPool, now
 from pipelines.job.execution._gpu_pool import GpuPool
@@ -300,7 +301,7 @@ class Reconciler:
             if pool.loaded or not (footprint := pool.stage.pool.footprint):
                 continue
             if number < pool.least:
-                self._warn(f"only {pool.least - number} of {pool.least} actors of {name} fit on the GPUs")
+                self._warn(f"only {pool.least - number} of {plural(pool.least, 'actor')} of {name} fit on the GPUs")
             elif pool.stage.on_cpus is not None:
                 self._warn(does_not_fit(name, pool.stage.key, footprint))
                 self._launcher.move_to_cpus(pool)

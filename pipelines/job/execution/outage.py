@@ -6,6 +6,7 @@ from functools import cache
 from typing import Any
 
 from curation.fetch.location import is_web, local_path
+from curation.plural import plural
 from curation.url_secrets import without_secrets
 from pipelines.errors import JobFailed
 from pipelines.job.execution.executor import Event
@@ -60,7 +61,7 @@ class Outage:
     def _message(self, last: str) -> str:
         retry = " with --retry-failed" if self._reason == "private" else ""
         return (
-            f"{self._limit} videos in a row failed as {self._reason} (the last: {without_secrets(last)}). "
+            f"{plural(self._limit, 'video')} in a row failed as {self._reason} (the last: {without_secrets(last)}). "
             f"Check the credentials, the store and the network, then resume{retry}; "
             "if the videos are at fault, set resources.failures_in_a_row=0"
         )
@@ -89,7 +90,8 @@ class _RecentAnswers:
         self._bad.append(max(0, receipt.get("bad_answers", 0) - retried))
         if "bad_answer" in receipt and 2 * sum(self._bad) > max(self._limit, sum(self._asked)):
             raise JobFailed(
-                f"{sum(self._bad)} of the last {sum(self._asked)} clips got no usable answer from the captioner "
+                f"{sum(self._bad)} of the last {plural(sum(self._asked), 'clip')} got no usable answer from the "
+                "captioner "
                 f"({without_secrets(receipt['bad_answer'])}). Check its model, prompt and token limit, and resume; "
                 "`clipmill score` then asks again. To continue regardless, set resources.failures_in_a_row=0"
             )
@@ -111,6 +113,7 @@ def while_scores_succeed(events: Iterable[Event], resources: Resources) -> Itera
         in_a_row = in_a_row + 1 if cause else 0
         if in_a_row >= resources.failures_in_a_row > 0:
             raise JobFailed(
-                f"{in_a_row} segments in a row got no scores ({without_secrets(cause)}). Fix that, and resume; "
+                f"{plural(in_a_row, 'segment')} in a row got no scores ({without_secrets(cause)}). Fix that, "
+                "and resume; "
                 "`clipmill score` then adds the missing scores. To continue anyway, set resources.failures_in_a_row=0"
             )

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from curation.dataset import segment_copies
+from curation.plural import plural
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task, given_by
 from pipelines.job.execution.workplace import Work
@@ -55,4 +56,4 @@ def why_failed(outcome: str, resources: Resources, item: str) -> str:
     if outcome == "out_of_memory":
         limit = write_bytes(resources.memory) if resources.memory else "half of the machine's memory"
         return f"the worker process took more than {limit} for {item} (resources.memory)"
-    return f"the worker process died {resources.attempts} times on {item}"
+    return f"the worker process died {plural(resources.attempts, 'time')} on {item}"

@@ -15,6 +15,7 @@ from curation.dataset.segment_copies import keeping_copies
 from curation.dataset.storage import TEMPORARY_PREFIX
 from curation.decisions.rules import Rule
 from curation.machine import total_memory, workers_in_memory
+from curation.plural import plural
 from curation.scorers.base import BuiltIn
 from curation.scoring.plan import SOURCE, Task, by_stage, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
@@ -272,7 +273,7 @@ class Workplace(ExitStack):
         fitting = workers_in_memory()
         if fitting >= self._cpus:
             return self._cpus
-        holds = f"{total_memory() / 1e9:.1f} GB of memory hold about {fitting} of {self._cpus} workers"
+        holds = f"{total_memory() / 1e9:.1f} GB of memory hold about {fitting} of {plural(self._cpus, 'worker')}"
         if self._spec.resources.cpus:
             self._progress.warn([f"{holds}; lower resources.cpus if they crash"])
             return self._cpus

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 
+from curation.plural import plural
 from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import Task, by_stage
 from curation.weights.implementations import LOCAL_CAPTIONER
@@ -130,7 +131,7 @@ def with_footprints(spec: Spec, tasks: Sequence[Task], pools: Pools, gpus: float
     if int(free) and able and not any(pool.footprint for pool in sized.values()):
         stage = max(able, key=lambda each: footprints[each].memory_gb)
         key = "actors" if sized[stage].gpus else "gpus"
-        notes.append(f"{int(free)} of {gpus:g} GPUs will be idle; set {asked[stage][0]}.{key} to auto")
+        notes.append(f"{int(free)} of {plural(gpus, 'GPU')} will be idle; set {asked[stage][0]}.{key} to auto")
     return with_pools(pools, sized), notes
 
 

@@ -10,6 +10,7 @@ from rich.text import Text
 from curation.decisions.flawed_captions import without_answers
 from curation.decisions.lacking import FAILURES
 from curation.errors import NO_AUDIO
+from curation.plural import plural
 from curation.scorers.captions.caption_flaws import BAD_ANSWERS
 from curation.scoring.column import NON_FINITE
 from pipelines.catalog.dataset import Dataset
@@ -66,5 +67,5 @@ def failed_everywhere(failed: dict[str, Failed]) -> str | None:
         unserved = [reason for reason in each.failures if reason.startswith("server_")]
         clips = sum(each.reasons[reason] for reason in unserved)
         if 2 * clips > each.clips:
-            return f"{name} failed on {clips} of {each.clips} clips ({unserved[0]})"
+            return f"{name} failed on {clips} of {plural(each.clips, 'clip')} ({unserved[0]})"
     return None

@@ -147,7 +147,7 @@ class LiveJob:
     def how_to_resume(self) -> str:
         """A sentence for a job that has stopped."""
         if self.service_job:
-            return f"Resume it with `clipmill resume {self.service_job}`, or on the jobs page."
+            return "Resume it on the page Jobs."
         return "Run its command again to resume it."
 
 

@@ -17,6 +17,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 
 from curation.dataset.schema import SOURCES
+from curation.plural import plural
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.words.formatting import value
@@ -38,9 +39,9 @@ def duration(seconds: float) -> str:
 
 def line(progress: Progress) -> str:
     """Videos, clips, video-hours per hour, errors, time left."""
-    parts = [progress.stage, f"{progress.sources_done}/{progress.sources} {progress.unit}"]
+    parts = [progress.stage, f"{progress.sources_done}/{plural(progress.sources, progress.unit.removesuffix('s'))}"]
     if progress.unit == "videos":
-        parts.append(f"{progress.clips} clips")
+        parts.append(plural(progress.clips, "clip"))
     if progress.video_s:
         parts.append(f"{value(progress.video_s / progress.elapsed_s)} video-hours per hour")
     if progress.failed:
@@ -53,8 +54,9 @@ def line(progress: Progress) -> str:
 
 def sentence(progress: dict[str, Any]) -> str:
     """The same of a job of the service (`pipelines.service.routes.ProgressOut`)."""
-    parts = [progress["stage"] or "", f"{progress['sources_done']}/{progress['sources'] or '-'} videos"]
-    parts.append(f"{progress['clips']} clips")
+    videos = plural(progress["sources"], "video") if progress["sources"] else "- videos"
+    parts = [progress["stage"] or "", f"{progress['sources_done']}/{videos}"]
+    parts.append(plural(progress["clips"], "clip"))
     if progress["video_hours_per_hour"]:
         parts.append(f"{value(progress['video_hours_per_hour'])} video-hours per hour")
     if progress["failed"]:
@@ -156,9 +158,9 @@ def retry_advice(sources: pa.Table) -> str | None:
         downloads = "1 download" if number == 1 else f"{number} downloads"
         advice.append(f"{downloads} failed; run the same command again to retry")
     if number := failed.get("crashed", 0) + failed.get("timeout", 0):
-        advice.append(f"{number} videos crashed or timed out; --retry-failed tries them again")
+        advice.append(f"{plural(number, 'video')} crashed or timed out; --retry-failed tries them again")
     if number := failed.get("out_of_memory"):
-        advice.append(f"{number} videos took too much memory; raise resources.memory and use --retry-failed")
+        advice.append(f"{plural(number, 'video')} took too much memory; raise resources.memory and use --retry-failed")
     return "; ".join(advice) or None
 
 
@@ -198,15 +200,15 @@ def summary(
         footage.add_row(name, f"{seconds:.1f}", f"{100 * seconds / seconds_in:.1f} %" if seconds_in else "")
 
     add("in", seconds_in)
-    add(f"in {_sum(sources['clips']):.0f} clips", _sum(sources["kept_s"]))
+    add(f"in {plural(_sum(sources['clips']), 'clip')}", _sum(sources["kept_s"]))
     for column, name in _LOSSES.items():
         if lost := _sum(sources[column]):
             add(f"lost: {name}", lost)
     if candidates is not None and not _are_stored(candidates, sources):
-        add(f"after corrections: {candidates[0]} clips", candidates[1])
+        add(f"after corrections: {plural(candidates[0], 'clip')}", candidates[1])
     if kept_by_decision is not None:
         name, number, seconds = kept_by_decision
-        add(f"kept by the decision '{name}': {number} clips", seconds)
+        add(f"kept by the decision '{name}': {plural(number, 'clip')}", seconds)
         if trimmed_s:
             add("  delivered, without their flawed ends", seconds - trimmed_s)
 

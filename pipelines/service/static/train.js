@@ -94,7 +94,7 @@ async function plan() {
 }
 
 form.addEventListener("change", ({target}) => {
-  if (target.id === "dataset") location.assign(`${ROOT}/jobs/${target.value}/train`);
+  if (target.id === "chosen-dataset") location.assign(`${ROOT}/jobs/${target.value}/train`);
   else if (target !== name || submit.disabled) plan();
 });
 document.getElementById("check").onclick = plan;

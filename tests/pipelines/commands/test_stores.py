@@ -87,7 +87,7 @@ def test_a_video_whose_sidecar_an_earlier_release_missed_keeps_its_clips(s3_buck
             sources = curate(spec).sources()
         shown = []
         assert curate(spec, show=shown.append).sources() == sources
-    assert any("1 videos keep the clips of an earlier run" in line for line in shown[-1].warnings)
+    assert any("1 video keeps the clips of an earlier run" in line for line in shown[-1].warnings)
 
 
 @pytest.mark.parametrize("path", ["v", "v/*.mp4"])

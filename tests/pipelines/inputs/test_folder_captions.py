@@ -82,7 +82,7 @@ def test_a_list_of_videos_gets_the_lines_beside_it_only_if_they_match(tmp_path: 
     for uri in (tmp_path / "videos.txt", tmp_path):
         said: list[str] = []
         assert captions(uri, said) == dict.fromkeys(BOTH)
-        assert f"{tmp_path}/prompts.txt: its captions are not used: it has 1 lines for 2 videos" in said
+        assert f"{tmp_path}/prompts.txt: its captions are not used: it has 1 line for 2 videos" in said
 
 
 def test_no_video_gets_the_caption_of_its_namesake(tmp_path: Path) -> None:

@@ -161,7 +161,7 @@ def test_a_column_has_one_type_that_loses_nothing(tmp_path: Path) -> None:
         ({"start": "soon", "end": "7"}, "'soon' is not a time"),
         ({"start": "-1", "end": "7"}, "'-1' is not a time"),
         ({"start": "7", "end": "4"}, "ends before it starts"),
-        ({"timestamp": "[['0:04', '0:07']]", "caption": "['a', 'b']"}, "1 spans, but 2 captions"),
+        ({"timestamp": "[['0:04', '0:07']]", "caption": "['a', 'b']"}, "1 span, but 2 captions"),
         ({"timestamp": "[print('executed')]"}, r"is not \[start, end\]"),
     ],
 )

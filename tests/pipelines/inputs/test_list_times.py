@@ -175,7 +175,7 @@ def test_a_dataset_whose_times_a_release_missed_keeps_its_clips_until_the_list_c
         as_of_a_release(tmp_path / "out")
         assert before["frames"].to_pylist() == [60]
         assert curate(spec, show=lambda progress: warnings.update(progress.warnings), add=True).clips().equals(before)
-        assert any("1 videos keep the clips of an earlier run" in each for each in warnings)
+        assert any("1 video keeps the clips of an earlier run" in each for each in warnings)
         path.write_text(f"video,In,Out,caption,stars\n{video},0,1.6,cars,4\n")
         assert curate(spec).clips()["frames"].to_pylist() == [40]
 

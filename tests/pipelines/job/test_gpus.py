@@ -50,7 +50,7 @@ def test_explicit_settings_win_and_idle_gpus_are_named():
     assert placed(1, 80, resources={"flow": {"gpus": 1}})[0] == {"flow"}
     assert placed(1, resources={"flow": {"gpus": 0}})[0] == {"text", "captions", "images"}
     off = {"text": {"implementation": "craft", "gpus": 0}}
-    assert placed(1, models={}, scores=off)[1] == "1 of 1 GPUs will be idle; set scores.text.gpus to auto"
+    assert placed(1, models={}, scores=off)[1] == "1 of 1 GPU will be idle; set scores.text.gpus to auto"
     one = {"text": {"implementation": "craft", "gpus": 1, "actors": 1}}
     assert placed(8, models={}, scores=one)[1] == "7 of 8 GPUs will be idle; set scores.text.actors to auto"
 

@@ -87,7 +87,7 @@ def test_a_node_that_is_checked_after_the_work_has_ended_is_not_blamed(ray_clust
 def test_doctor_checks_every_node(ray_cluster, tmp_path):
     doctor = ["doctor", "--address", ray_cluster.address, "--output", str(tmp_path), "--input", __file__]
     result = CliRunner().invoke(main, doctor)
-    assert (result.exit_code, "ok      2 CPUs, 0 GPUs\n\n1 of 1 nodes are fit" in result.output) == (0, True)
+    assert (result.exit_code, "ok      2 CPUs, 0 GPUs\n\n1 of 1 node is fit" in result.output) == (0, True)
     result = CliRunner().invoke(main, [*doctor, "--input", "/not/mounted"])
     assert (result.exit_code, "FAILED  cannot read the input /not/mounted" in result.output) == (1, True)
     assert not list(tmp_path.iterdir())

@@ -168,7 +168,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 def test_no_space(films: Path, small_disk: Path) -> None:
     said = refused(curate(films, "-o", small_disk / "out"))
-    assert "no space: 0.00 GB free, the clips of 1 sources may need 0.07 GB" in said
+    assert "no space: 0.00 GB free, the clips of 1 source may need 0.07 GB" in said
 
 
 def test_too_few_cpus(films: Path, tmp_path: Path) -> None:

@@ -75,7 +75,7 @@ def test_the_tables_close() -> None:
     for table in summary(pa.Table.from_pylist(rows, schema=SOURCES), ("default", 3, 25.0)):
         console.print(table)
     text = out.getvalue()
-    shares = dict(re.findall(r"^ ?(in|in \d+ clips|lost: [a-z ]+?)  +([\d.]+)", text, re.MULTILINE))
+    shares = dict(re.findall(r"^ ?(in|in \d+ clips?|lost: [a-z ]+?)  +([\d.]+)", text, re.MULTILINE))
     assert shares["in"] == "100.0"
     assert sum(float(value) for name, value in shares.items() if name != "in") == pytest.approx(100.0)
     assert re.search(r"kept by the decision 'default': 3 clips +25.0 +25.0 %", text)

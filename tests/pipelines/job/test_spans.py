@@ -114,7 +114,7 @@ def test_a_changed_row_is_curated_again_and_an_earlier_release_keeps_its_clips(t
     listed(tmp_path, video, f"{header}a.mp4,0,2,better,1.5\nb.mp4,5,7,other,2\n")
     assert run(spec, said) == [(0.0, 2.0, "better"), (5.0, 7.0, "other")]
     assert said == [
-        "the spans, captions or columns of 1 videos have changed; they are curated again",
+        "the spans, captions or columns of 1 video have changed; they are curated again",
         "if a video's spans changed, its clips get new ids; manual choices stay with their frames",
     ]
     assert sorted(Dataset(spec.output).clips()["n"].to_pylist()) == [1.5, 2.0]

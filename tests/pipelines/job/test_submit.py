@@ -61,7 +61,7 @@ def test_a_job_is_submitted_followed_and_done(
     done = clipmill("submit", str(spec), "--ray", "--address", ray_cluster.dashboard, "--wait")
     assert done.exit_code == 0, done.output
     job, *log = done.output.splitlines()
-    assert any("1/1 videos" in line for line in log)
+    assert any("1/1 video" in line for line in log)
     dataset = Dataset(tmp_path / "out")  # relative paths were made absolute before they were sent
     assert dataset.sources()["status"].to_pylist() == ["ok"]
     assert dataset.clips().num_rows > 0
@@ -70,7 +70,7 @@ def test_a_job_is_submitted_followed_and_done(
     assert clipmill("status", job, "--ray", "--address", ray_cluster.dashboard).output == "SUCCEEDED\n"
     listed = clipmill("status", "--ray", "--address", ray_cluster.dashboard).output
     assert f"{job}  SUCCEEDED  {tmp_path / 'out'}" in listed
-    assert "1/1 videos" in clipmill("logs", job, "--ray", "--address", ray_cluster.dashboard).output
+    assert "1/1 video" in clipmill("logs", job, "--ray", "--address", ray_cluster.dashboard).output
     stopped = clipmill("stop", job, "--ray", "--address", ray_cluster.dashboard)
     assert stopped.exit_code == 2
     assert f"{job} is not running (SUCCEEDED)" in stopped.output

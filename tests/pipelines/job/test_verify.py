@@ -113,5 +113,5 @@ def test_repair_changes_nothing_while_a_table_is_unreadable(out):
 def test_a_shard_that_is_cut_off_is_named(out):
     (out / "shards/default/000000.tar").write_bytes(b"x")
     code, said = run("verify", out)
-    assert (code, "000000.tar has 1 bytes instead of" in said, "--decision default" in said) == (1, True, True)
+    assert (code, "000000.tar has 1 byte instead of" in said, "--decision default" in said) == (1, True, True)
     assert run("export", out)[0] == run("verify", out)[0] == 0

@@ -71,7 +71,11 @@ class Proxied:
             page.get_by_label("Token").fill(self.tokens[role])
             page.get_by_role("button", name="Log in").click()
             page.wait_for_url(lambda url: "/login" not in url)
-            yield page
+            try:
+                yield page
+            except Exception:
+                print(faults, page.inner_text("body"))
+                raise
         assert faults == []
 
 

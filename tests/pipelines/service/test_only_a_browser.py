@@ -81,9 +81,9 @@ def upload(page: Page, files: list[Path]) -> None:
         page.get_by_role("button", name="Choose files").click()
     chooser.value.set_files(files)
     page.locator("[name='output']").fill("phone")
-    page.locator("[name='decision.preset']").select_option("none")  # test patterns are not clean footage
+    page.locator("[name='decision.preset']").select_option("off")  # test patterns are not clean footage
     page.get_by_text("More: cuts").click()
-    page.locator("[name='scores.text']").select_option("off")
+    page.locator("[name='scores.text.implementation']").select_option("off")
     page.get_by_role("button", name="Submit").click()
     succeeds(page.locator("[data-job='phone'] .state"))
 

@@ -108,7 +108,7 @@ def test_a_job_says_when_a_mark_is_missed_in_too_many_videos(out, tmp_path, monk
     monkeypatch.setattr("pipelines.choices.review.marks._MOST_MARKED", 0)
     write_video(tmp_path / "later.mp4", "carphone_pristine.mp4", 5, FAINT)
     with in_process():
-        assert "a mark was missed in 1 videos" in run("curate", tmp_path / "later.mp4", "--add", "-o", out)
+        assert "a mark was missed in 1 video" in run("curate", tmp_path / "later.mp4", "--add", "-o", out)
     assert uncropped(out) == {"later", "plain"}
 
 

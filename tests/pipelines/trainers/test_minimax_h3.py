@@ -125,7 +125,7 @@ def test_dialogue_ends_with_a_sentence_and_stays_there(tmp_path: Path, trainer: 
 def test_a_piece_without_a_pause_nearby_keeps_its_length_and_is_pointed_out(tmp_path: Path) -> None:
     plan = preview(dataset_of(tmp_path, **speaking((0, 1), (1.2, 14))), order(lengths=(124, 243)))
     assert [each.frames for each in plan.clips[0].stretches] == [243]
-    assert any("1 of 1 files end in the middle of a sentence" in note for note in plan.notes)
+    assert any("1 of 1 file ends in the middle of a sentence" in note for note in plan.notes)
 
 
 def test_the_pieces_in_the_folder_of_an_earlier_release_stay_in_place(tmp_path: Path) -> None:

@@ -164,7 +164,7 @@ export function drawEditor() {
   const { times, start, end } = footage, percent = (number) => `${(100 * times[number]) / times.at(-1)}%`;
   for (const id of ["range", "shade"]) Object.assign($(id).style, { left: percent(start), right: `calc(100% - ${percent(end)})` });
   const how = footage.trimmed_for ? ` · without ${footage.trimmed_for}` : "";
-  $("range-words").textContent = `in ${start}, out ${end - 1} · ${end - start} of ${times.length - 1} frames${how}`;
+  $("range-words").textContent = `in ${start}, out ${end - 1} · ${end - start} of ${times.length - 1} frame${times.length === 2 ? "" : "s"}${how}`;
   $("untrim").disabled = start === 0 && end === times.length - 1;
   $("join-previous").disabled = !footage.previous;
   $("join-next").disabled = !footage.next;
