@@ -6,10 +6,12 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Locator, Page, expect
+from playwright.sync_api import TimeoutError as PlaywrightTimeout
 
 from model.families.wan.directory import ClipShape
 from model.tasks.random_model import tiny_random_model
@@ -22,7 +24,9 @@ from tests.pipelines.service.service_rig import free_port
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("ray"), pytest.mark.timeout(3600)]
 PATIENCE_MS = 900_000  # a busy machine is slow; nothing here measures time
+DRAWING_MS = 5000
 SCENES = {"stripes": "testsrc2=", "clock": "testsrc=", "fractal": "mandelbrot=", "colours": "gradients=speed=0.05:"}
+UNWANTED = re.compile(r"clipmill [a-z]+|stages:|(?<![\d.,\u202f])1 (?:clips|videos|steps)")
 LAPTOP, PHONE = {"width": 1400, "height": 900}, {"width": 390, "height": 800}
 
 
@@ -60,14 +64,23 @@ def phone_videos(folder: Path) -> list[Path]:
     return sorted(folder.iterdir())
 
 
-def look(page: Page, folder: Path, name: str) -> None:
-    """The page shows no command, no YAML and no "1 clips", and fits a phone."""
-    assert not re.findall(r"clipmill [a-z]+|stages:|(?<![\d.,\u202f])1 (?:clips|videos|steps)", page.inner_text("body"))
-    page.screenshot(path=folder / f"{name}.png", full_page=True)
-    page.set_viewport_size(PHONE)
-    page.wait_for_function("document.documentElement.scrollWidth <= innerWidth", timeout=30_000)
-    page.screenshot(path=folder / f"{name}-phone.png", full_page=True)
-    page.set_viewport_size(LAPTOP)
+@dataclass
+class Looks:
+    """Saves screenshots, and notes each page that shows a command, YAML or "1 clips", or does not fit a phone."""
+
+    folder: Path
+    faults: list[str] = field(default_factory=list)
+
+    def at(self, page: Page, name: str) -> None:
+        self.faults += [f"{name}: {found}" for found in UNWANTED.findall(page.inner_text("body"))]
+        page.screenshot(path=self.folder / f"{name}.png", full_page=True)
+        page.set_viewport_size(PHONE)
+        try:
+            page.wait_for_function("() => document.documentElement.scrollWidth <= innerWidth", timeout=10_000)
+        except PlaywrightTimeout:
+            self.faults.append(f"{name} is wider than a phone")
+        page.screenshot(path=self.folder / f"{name}-phone.png", full_page=True)
+        page.set_viewport_size(LAPTOP)
 
 
 def succeeds(state: Locator) -> None:
@@ -110,11 +123,11 @@ def watch_sample(page: Page) -> None:
 
 
 def test_a_phones_videos_become_a_model_that_is_prompted(served: Proxied, browser: Browser, tmp_path: Path) -> None:
-    shots = tmp_path / "screenshots"
+    looks = Looks(tmp_path / "screenshots")
     with served.logged_in(browser, "/jobs") as page:
         page.set_default_timeout(PATIENCE_MS)
         upload(page, phone_videos(tmp_path / "camera"))
-        look(page, shots, "jobs")
+        looks.at(page, "jobs")
         page.locator("[data-job='phone']").get_by_role("link", name="Results").click()
         page.get_by_role("link", name="Check the kept clips").click()
         expect(page.locator(".tile")).to_have_count(len(SCENES), timeout=PATIENCE_MS)
@@ -125,16 +138,16 @@ def test_a_phones_videos_become_a_model_that_is_prompted(served: Proxied, browse
         page.get_by_role("link", name="Train", exact=True).click()
         choose_run(page, "wan", "words")
         page.get_by_text("Hold out 1 of 4 videos").wait_for()
-        look(page, shots, "prepare")
+        looks.at(page, "prepare")
         page.get_by_role("button", name="Prepare the clips").click()
         expect(page.locator("#plan")).to_contain_text(re.compile("Clips3Held out1 clip.*4 steps"), timeout=PATIENCE_MS)
-        look(page, shots, "train")
+        looks.at(page, "train")
         start_run(page, "words")
         succeeds(page.locator("#summary .state"))
         expect(page.locator("#latest-held-out")).to_have_text(re.compile(r"\d"), timeout=PATIENCE_MS)
         page.get_by_label("Prompt").fill("a video of a clock")
         watch_sample(page)
-        look(page, shots, "run")
+        looks.at(page, "run")
 
         page.goto(f"{served.url}/jobs/phone/train")
         page.get_by_label("What to train").select_option("all")
@@ -142,22 +155,24 @@ def test_a_phones_videos_become_a_model_that_is_prompted(served: Proxied, browse
         start_run(page, "images")
         succeeds(page.locator("#summary .state"))
         page.get_by_label("Image: choose one").wait_for()
-        page.get_by_label("Image: choose one").set_input_files(shots / "jobs.png")
+        page.get_by_label("Image: choose one").set_input_files(looks.folder / "jobs.png")
         page.get_by_alt_text("The chosen image").wait_for()
         watch_sample(page)
-        look(page, shots, "run-of-images")
+        looks.at(page, "run-of-images")
 
         page.get_by_role("link", name="Start a copy").click()
         page.get_by_label("Learning rate").fill("1e-7")
         page.get_by_label("Learning rate").blur()
         page.locator("#plan").wait_for()
-        look(page, shots, "copy")
+        looks.at(page, "copy")
         start_run(page, "images-copy")
         page.get_by_role("button", name="Stop").click()
         for path, title in PAGES.items():
-            page.goto(f"{served.url}/d/phone{path}", wait_until="networkidle")
-            look(page, shots, title.lower())
+            page.goto(f"{served.url}/d/phone{path}")
+            page.wait_for_timeout(DRAWING_MS)
+            looks.at(page, title.lower())
         page.goto(f"{served.url}/jobs/phone/train")
         expect(page.locator("#runs tr").nth(1)).to_contain_text(re.compile("images-copy.*1e-07", re.DOTALL))
         page.locator("#plan").wait_for()
-        look(page, shots, "runs")
+        looks.at(page, "runs")
+    assert looks.faults == []

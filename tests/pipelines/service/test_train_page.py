@@ -18,7 +18,7 @@ from tests.pipelines.dashboard.written_runs import add_steps
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.nginx import Proxied, behind_nginx
 from tests.pipelines.service.stepped_service import Service, exported_job
-from tests.pipelines.service.test_only_a_browser import look
+from tests.pipelines.service.test_only_a_browser import Looks
 from tests.pipelines.service.test_samples import png
 from tests.synthetic import mp4
 
@@ -37,19 +37,19 @@ def served(tmp_path: Path, nobody: str) -> Iterator[Proxied]:
 
 
 def test_a_run_is_prepared_started_tried_and_copied(served: Proxied, browser: Browser, tmp_path: Path) -> None:
-    shots, data = tmp_path / "screenshots", tmp_path / "data"
+    looks, data = Looks(tmp_path / "screenshots"), tmp_path / "data"
     with served.logged_in(browser, "/d/corpus") as page:
         page.set_default_timeout(PATIENCE_MS)
         page.get_by_role("link", name="Train a model").wait_for()
-        look(page, shots, "decide")
+        looks.at(page, "decide")
         page.get_by_role("link", name="Train", exact=True).click()
         page.get_by_text("Hold out 1 of 3 videos").wait_for()
         expect(page.get_by_role("button", name="Start")).to_be_disabled()
         page.get_by_label("Length, in steps").fill("100")
-        look(page, shots, "prepare")
+        looks.at(page, "prepare")
         page.get_by_role("button", name="Prepare the clips").click()
         expect(page.locator("#plan, #said.bad:not(:empty)").locator("visible=true")).to_be_visible(timeout=PATIENCE_MS)
-        look(page, shots, "train")
+        looks.at(page, "train")
         expect(page.locator("#plan")).to_contain_text("Clips2Held out1 clip")
         expect(page.locator("#plan")).to_contain_text("100 steps of 1 clip, so it sees each clip 50 times")
         assert "validation_split" in read_decision(Dataset(data / "corpus"), "default")["rules"]
@@ -75,14 +75,14 @@ def test_a_run_is_prepared_started_tried_and_copied(served: Proxied, browser: Br
             Storage(sample).write(file, mp4((200, 80, 40)))
         page.locator("#samples video").nth(1).scroll_into_view_if_needed()
         wait_until_it_plays(page, "#samples video")
-        look(page, shots, "run")
+        looks.at(page, "run")
         page.locator("#samples").get_by_role("button", name="Cancel").click()
         page.locator("#samples").get_by_role("button", name="Delete").click()
         expect(page.locator("#samples article")).to_have_count(0)
 
         page.get_by_role("link", name="Start a copy").click()
         page.locator("#plan").wait_for()
-        look(page, shots, "copy")
+        looks.at(page, "copy")
         page.get_by_label("Learning rate").fill("1e-7")
         page.get_by_label("Learning rate").blur()
         page.get_by_role("button", name="Start").click()
@@ -90,4 +90,5 @@ def test_a_run_is_prepared_started_tried_and_copied(served: Proxied, browser: Br
         assert yaml.safe_load((data / "corpus-model-copy/run.yaml").read_text())["stages"][0]["learning_rate"] == 1e-7
     with served.logged_in(browser, "/jobs/corpus/train", "read") as page:
         expect(page.locator("#runs th.setting")).to_have_text(["learning_rate"])
-        look(page, shots, "runs")
+        looks.at(page, "runs")
+    assert looks.faults == []
