@@ -46,8 +46,11 @@ def open_the_recipe(page: Page) -> None:
     expect(page.locator("#outcome")).to_contain_text("shards/default", timeout=PATIENCE_MS)
     expect(page.locator("#outcome.bad")).to_have_count(0)
     expect(page.locator("[data-export='default'] .state")).to_have_text("current", timeout=PATIENCE_MS)
-    page.get_by_role("link", name="Train", exact=True).click()
-    expect(page.get_by_label("Run file")).to_have_value(re.compile(f"output: {RUN}"), timeout=PATIENCE_MS)
+    page.locator("[data-export='default']").get_by_role("link", name="Train", exact=True).click()
+    page.get_by_label("Name of the run").fill(RUN)
+    page.get_by_label("Hold out").uncheck()
+    page.get_by_label("Model to start from").select_option("mini")
+    expect(page.locator("#plan")).to_contain_text("16 × 16", timeout=PATIENCE_MS)
 
 
 def downloaded_model(page: Page, folder: Path) -> VideoModel:

@@ -11,10 +11,11 @@ from starlette.testclient import TestClient
 
 from curation.fetch.input_policy import InputPolicy
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
+from pipelines.job.lowered_minimum import read_lowered
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
 from pipelines.service.record import read_record
-from pipelines.spec.changes import resolve
+from pipelines.spec.changes import Scoring, resolve
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import LOCAL, Service, refused
 
@@ -304,3 +305,17 @@ def test_new_resources_win_over_those_of_an_unfinished_scoring(service: Service)
     service.http.post("/api/jobs/a/resume", json={"changes": ["resources.attempts=7"]})
     found = resolve(service.jobs.get("a").output, service.jobs.get("a").record.changes).resources
     assert (found.attempts, found.timeout) == (7, 9)
+
+
+def test_short_shots_and_chosen_clips_are_queued(service: Service) -> None:
+    service.submit("job", clips={"min": "2 s"})
+    service.jobs.cancel("job")
+    service.jobs.lower_minimum("job", 1.0)
+    service.jobs.tick()
+    assert (service.ray.specs[0].clips.min, service.ray.scorings[0]) == (1.0, None)
+    assert read_lowered(service.jobs.storage("job")) == (2.0, 1.0)
+    service.ray.set("job", "SUCCEEDED", 0)
+    service.jobs.tick()
+    service.jobs.score("job", Scoring(only="corrected"))
+    service.jobs.tick()
+    assert service.ray.scorings[1].arguments() == ["--only=corrected"]

@@ -1,6 +1,5 @@
 """A training run from its form to the Jobs page, in a real browser. Ray obeys the test."""
 
-import re
 from pathlib import Path
 
 import pytest
@@ -27,19 +26,19 @@ def test_a_recipe_is_edited_checked_and_queued(tmp_path: Path, browser: Browser)
         page.goto(f"{url}/jobs")
         page.get_by_role("button", name="Pause queue").click()
         expect(page.locator("#paused")).to_contain_text("local has paused the queue", timeout=PATIENCE_MS)
-        page.get_by_role("link", name="Train", exact=True).click()
+        page.get_by_role("link", name="New training run").click()
+        page.get_by_text("Run file", exact=True).click()
+        page.get_by_text("Workers and GPUs").click()
         text, said = page.get_by_label("Run file"), page.locator("#said")
-        expect(text).to_have_value(re.compile("output: corpus-mini"), timeout=PATIENCE_MS)
-        recipe = text.input_value()
+        recipe = service.http.get("/api/jobs/corpus/recipe", params={"size": "mini"}).json()["run_file"]
         text.fill(recipe.replace("steps: 400", "stepz: 400"))
-        page.get_by_role("button", name="Start").click()
+        page.get_by_role("button", name="Check").click()
         expect(said).to_contain_text("stages.0.stepz", timeout=PATIENCE_MS)
         text.fill(recipe.replace("steps: 400", "steps: 40"))
         page.get_by_label("Workers").fill("2")
         page.get_by_role("button", name="Check").click()
-        expect(said).to_contain_text("corpus-mini can be started", timeout=PATIENCE_MS)
-        expect(page.locator("#notes")).to_contain_text("images: 3 samples")
-        expect(page.locator("#notes")).to_contain_text("no clip is held out")
+        expect(page.locator("#plan")).to_contain_text("40 steps of 16 clips", timeout=PATIENCE_MS)
+        expect(page.locator("#plan")).to_contain_text("no held-out loss")
         page.get_by_role("button", name="Start").click()
         page.wait_for_url(f"{url}/r/corpus-mini", timeout=PATIENCE_MS)
 
