@@ -9,6 +9,8 @@ _TITLES: dict[Remedy | None, str] = {
     "complete": "Add the missing scores",
     "rescore": "Update the scores",
     "recaption": "Replace the flawed captions",
+    "caption": "Caption the kept clips",
+    "transcribe": "Transcribe the kept clips",
 }
 
 

@@ -28,7 +28,7 @@ from pipelines.job.status.live import read_live
 from pipelines.spec import SpecError
 from pipelines.spec.changes import Scoring, resolve
 
-Action = Literal["caption", "score", "short", "embed", "rescore", "complete", "recaption"]
+Action = Literal["caption", "score", "short", "embed", "rescore", "complete", "recaption", "transcribe"]
 _ACTIVITIES: dict[Action, str] = {
     "caption": "captioning",
     "score": "scoring",
@@ -37,14 +37,17 @@ _ACTIVITIES: dict[Action, str] = {
     "rescore": "scoring",
     "complete": "scoring",
     "recaption": "captioning",
+    "transcribe": "transcribing",
 }
 _ONLY: dict[Action, str] = {"score": "corrected", "recaption": "flawed-captions"}
+_TRANSCRIBER = "models.roles.transcript=whisper_base"
 _EMBEDDING = "models.profile=offline"
 _NOTES: dict[Action, str] = {
     "embed": "Every clip gets an embedding, and the other scores of the profile offline. Its models run on a CPU.",
     "rescore": "The kept clips get the scores that are missing or stale. Then write their shards again.",
     "complete": "All clips get the scores of their job that are missing or stale.",
     "recaption": "The kept clips with a flawed caption get a new one. Then write their shards again.",
+    "transcribe": "Whisper (base, downloaded once) writes down what is said in the kept clips.",
 }
 _QUEUED = "The job goes into the queue again, and gives these clips what they lack."
 SHORT_MIN_S = 1.0
@@ -104,6 +107,8 @@ def _command(dataset: Dataset, decision: str | None, action: Action) -> list[str
     if action == "caption":
         return caption_command(dataset, decision)
     command = ["clipmill", "score", str(dataset), "--decision", decision]
+    if action == "transcribe":
+        return [*command, "--set", _TRANSCRIBER]
     return command if action == "rescore" else [*command, "--only", _ONLY[action]]
 
 

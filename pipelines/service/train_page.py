@@ -41,7 +41,7 @@ def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str) -> dict[st
         jobs.check_has_dataset(dataset)
         values |= {"models": starting_models(jobs), "name": jobs.free_name(f"{dataset}-model")}
     if not dataset:
-        return values | {"dataset": ""}
+        return values | {"dataset": "", "runs": []}
     runs = [job for job in listed if job.record.kind == "run" and dataset in job.record.reads]
     shown = runs[:_MOST_RUNS]
     return values | {

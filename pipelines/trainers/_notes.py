@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from curation.advice import Advised
 from curation.plural import plural
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.trainers.plan import ExportPlan, Planned
@@ -69,11 +70,9 @@ def _audio_notes(plan: ExportPlan, trainer: Trainer, files: int) -> list[str]:
     if has_audio_loss and plan.at_pauses:
         effects.append("they may end in the middle of a sentence")
     if untranscribed and effects:
-        found.append(
-            f"{untranscribed} of {plural(files, 'file has', 'files have')} audio but no transcript, "
-            f"so {' and '.join(effects)}; "
-            "add it with clipmill score and --set models.roles.transcript=whisper_base"
-        )
+        fact = f"{untranscribed} of {plural(files, 'file has', 'files have')} audio but no transcript"
+        advice = "; add it with clipmill score and --set models.roles.transcript=whisper_base"
+        found.append(Advised(f"{fact}, so {' and '.join(effects)}", advice, "transcribe"))
     if cut := sum(len(clip.mid_sentence) for clip in plan.clips):
         found.append(
             f"{cut} of {plural(files, 'file ends', 'files end')} in the middle of a sentence, "

@@ -2,6 +2,7 @@
 
 import shlex
 
+from curation.advice import Advised
 from curation.data_files import read_yaml
 from curation.dataset.schema import CAPTIONS
 from curation.weights.implementations import PROFILES
@@ -22,7 +23,8 @@ def missing_captions_note(dataset: Dataset, decision: str, clips: int) -> str:
     """For an export that has left out so many clips."""
     command = shlex.join(caption_command(dataset, decision))
     left_out = "1 kept clip has no caption and is" if clips == 1 else f"{clips} kept clips have no caption and are"
-    return f"{left_out} left out; generate the missing captions with `{command}`, or write them in the dashboard"
+    advice = f"; generate the missing captions with `{command}`, or write them in the dashboard"
+    return Advised(f"{left_out} left out", advice, "caption")
 
 
 def _has_captioner(dataset: Dataset) -> bool:

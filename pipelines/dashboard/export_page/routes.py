@@ -11,10 +11,12 @@ from fastapi import APIRouter, HTTPException, Query, Request
 from fastapi.responses import HTMLResponse, Response
 from pydantic import BaseModel
 
+from curation.advice import split_advice
 from curation.dataset.schema import CAPTIONS
 from curation.errors import CannotDecode
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.dashboard._browse_routes import _check_may_change
+from pipelines.dashboard._offers import offer
 from pipelines.dashboard._opened import FAULTS, opened_dataset
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset
@@ -78,7 +80,11 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     def part(macro: str, name: str, decision: str, **values: Any) -> str:
         template = figures.environment().get_template("dashboard/export_page/parts.html.j2")
         links = {"link": f"{base}/d/{name}", "query": urlencode({"decision": decision}), "no_caption": NO_CAPTION}
-        return str(getattr(template.make_module(links), macro)(**values))
+        advice = {
+            "notes": lambda plan: map(split_advice, plan.notes),
+            "offer": partial(offer, link=links["link"], decision=decision),
+        }
+        return str(getattr(template.make_module(links | advice), macro)(**values))
 
     @router.get("")
     def page(request: Request, name: str) -> HTMLResponse:

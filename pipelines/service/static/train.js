@@ -7,6 +7,7 @@ const form = document.getElementById("run"), said = document.getElementById("sai
 const {decision, start, folder, weights, steps, text, workers, gpus, "submit-run": submit} = form.elements;
 const name = document.getElementById("name"), {dataset, copy} = form.dataset, hold = query.get("hold");
 const PAPER_SIZES = ["mini", "tiny", "full"];
+const UNSAVED = "The filters that you changed are not saved, so this run does not use them. Go back, and save them first.";
 let recipe = {query: null, text: ""}, isPlanning = false, isOutdated = false, trouble = "";
 
 const say = (message, isBad) => Object.assign(said, {className: isBad ? "said bad" : "said", textContent: message});
@@ -85,7 +86,7 @@ async function plan() {
     try {
       const isReady = form.reportValidity() && await planOnce();
       submit.disabled = !isReady || isOutdated;
-      say(trouble, true);
+      say(trouble || (query.has("rules") ? UNSAVED : ""), true);
     } catch (error) {
       say(error.message, true);
     }

@@ -93,4 +93,5 @@ def test_the_page_lists_a_datasets_runs_with_the_settings_that_differ(service: S
     for part in ("500 of 500", ">1.25<", ">learning_rate<", ">0.002<", "the run first, stage all-weights"):
         assert part in page
     assert 'value="first-copy"' in service.http.get("/train", params={"copy": "first"}).text
+    assert "<option>corpus</option>" in service.http.get("/train").text
     refused(service.http.get("/train", params={"copy": "corpus"}), 404, "is no training run")
