@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -141,6 +142,27 @@ def test_an_export_is_behind_whatever_has_changed_in_its_decision(out):
     export(str(out), "default")
     shutil.rmtree(out / "decisions")
     assert state(out)[0] == "no decision"
+
+
+def test_shards_may_be_behind_scores_that_came_later_until_they_are_written_again(out):
+    export(str(out), "default")
+    next(out.glob("clips/*.parquet")).touch()
+    assert state(out) == ("maybe behind", "The clips were scored since, so captions or scores may differ.")
+    export(str(out), "default")
+    assert state(out) == ("current", "")
+
+
+def test_preparing_a_run_holds_out_a_video_once(address, out):
+    link = f"{address}/d/{out.name}/shards"
+    before = httpx.get(f"{link}/readiness").json()
+    assert (before["state"], before["heldOut"]) == ("not written", 1)
+    status = httpx.post(f"{link}/write", json={"export": "default", "hold_out": True, "codec": "h264"}).json()
+    while "running" in status:
+        time.sleep(0.05)
+        status = httpx.get(f"{link}/task").json()
+    after = httpx.get(f"{link}/readiness").json()
+    assert (status["failed"], after["state"], after["heldOut"]) == (False, "current", 0)
+    assert json.loads((out / "shards/default/validation/index.json").read_text())["clips"] > 0
 
 
 def test_a_reader_changes_nothing_and_names_are_checked(address, out):

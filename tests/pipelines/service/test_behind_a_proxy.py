@@ -1,12 +1,14 @@
 """`serve` and `dashboard` through nginx, with TLS and under a path."""
 
 import re
+import time
 from collections.abc import Iterator
 from itertools import repeat
 from pathlib import Path
 
 import httpx
 import pytest
+import yaml
 from playwright.sync_api import Browser, Page, expect
 from starlette.testclient import TestClient
 
@@ -15,6 +17,7 @@ from curation.dataset.storage import Storage
 from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard.page import PAGES
 from pipelines.dashboard.proxy import PublicUrl
+from pipelines.job.lowered_minimum import read_lowered
 from pipelines.service.app import create_app
 from pipelines.service.record import RUN_FILE, Record, now, read_record, write_record
 from pipelines.service.tokens import TokenStore
@@ -136,6 +139,22 @@ def test_balance_has_the_service_compute_the_embeddings_that_it_lacks(
         expect(page.locator("[data-job='corpus'] .state")).to_have_text("cancelled")
     record = read_record(Storage(folder / "data/corpus"), "corpus")
     assert (record.action, record.changes) == ("score", ["models.profile=offline"])
+
+
+def test_the_service_queues_short_shots_and_a_concepts_embeddings(served: Proxied, folder: Path) -> None:
+    job = folder / "data/corpus/job.yaml"
+    job.write_text(yaml.safe_dump(yaml.safe_load(job.read_text()) | {"models": {"profile": "offline"}}))
+    with served.http("submit") as http:
+        found = http.get("/d/corpus/browse/clips?q=a+dog").json()
+        assert (found["notes"], found["offer"]) == (["searched in captions: no clip has an embedding"], "embed")
+        asked = {"concept?q=a+dog": {"action": "embed", "name": "dog"}, "scoring": {"action": "short"}}
+        for path, body in asked.items():
+            assert http.post(f"/d/corpus/browse/{path}", json=body).json() == {"queuedAt": "/clipmill/"}
+            http.post("/api/jobs/corpus/cancel")
+            while http.get("/api/jobs/corpus").json()["state"] != "cancelled":
+                time.sleep(0.1)
+        spec = http.get("/api/jobs/corpus").json()["spec"]
+    assert (spec["concepts"]["dog"]["text"], read_lowered(Storage(folder / "data/corpus")).now_s) == ("a dog", 1.0)
 
 
 def test_the_command_line_works_through_the_proxy(served: Proxied, folder: Path) -> None:
