@@ -72,7 +72,7 @@ def _svd_costs(start: Path, stage: StageConfig, buckets: Sequence[Bucket]) -> St
 
 def _float32_bytes(folder: Path) -> int:
     """A folder may hold the same tensors in two precisions, so each name counts once."""
-    elements = {}
+    elements: dict[str, int] = {}
     for path in folder.glob("*.safetensors"):
         with safe_open(path, "pt") as file:
             elements |= {name: math.prod(file.get_slice(name).get_shape()) for name in file.keys()}  # noqa: SIM118

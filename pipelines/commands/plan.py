@@ -74,7 +74,7 @@ def plan_command(
     show(found, rates.video_s, decision)
     if within_h is not None and found.total_hours > within_h:
         click.echo(
-            f"warning: the work of single processes does not fit into {plural(days, 'day')}, "
+            f"warning: the work of single processes does not fit into {plural(within_h / 24, 'day')}, "
             "however many nodes there are"
         )
 
@@ -120,7 +120,7 @@ def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
     cost = "" if plan.total_cost is None else f", costs {count(plan.total_cost)}"
     console.print(f"in all             {_span(plan.total_hours)}{cost}")
     kept = "" if decision is None else f", kept by decision {decision}"
-    made = f"{counted(plan.clips, 'clip')}, {count(plan.clip_hours)} h"
+    made = f"{counted(round(plan.clips), 'clip')}, {count(plan.clip_hours)} h"
     console.print(f"comes out          {made}{kept}")
     console.print(f"storage            {size(round(sum(plan.disk)))}: {plan.disk}")
     for name in plan.unexported:

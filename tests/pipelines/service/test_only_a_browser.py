@@ -24,6 +24,7 @@ from tests.pipelines.service.service_rig import free_port
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("ray"), pytest.mark.timeout(3600)]
 PATIENCE_MS = 900_000  # a busy machine is slow; nothing here measures time
+SCREENSHOTS = Path(__file__).parents[3] / "test-results/screenshots"
 DRAWING_MS = 5000
 SCENES = {"stripes": "testsrc2=", "clock": "testsrc=", "fractal": "mandelbrot=", "colours": "gradients=speed=0.05:"}
 UNWANTED = re.compile(r"clipmill [a-z]+|stages:|(?<![\d.,\u202f])1 (?:clips|videos|steps)")
@@ -123,7 +124,7 @@ def watch_sample(page: Page) -> None:
 
 
 def test_a_phones_videos_become_a_model_that_is_prompted(served: Proxied, browser: Browser, tmp_path: Path) -> None:
-    looks = Looks(tmp_path / "screenshots")
+    looks = Looks(SCREENSHOTS / "only-a-browser")
     with served.logged_in(browser, "/jobs") as page:
         page.set_default_timeout(PATIENCE_MS)
         upload(page, phone_videos(tmp_path / "camera"))

@@ -18,7 +18,7 @@ from tests.pipelines.dashboard.written_runs import add_steps
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.nginx import Proxied, behind_nginx
 from tests.pipelines.service.stepped_service import Service, exported_job
-from tests.pipelines.service.test_only_a_browser import Looks
+from tests.pipelines.service.test_only_a_browser import SCREENSHOTS, Looks
 from tests.pipelines.service.test_samples import png
 from tests.synthetic import mp4
 
@@ -37,7 +37,7 @@ def served(tmp_path: Path, nobody: str) -> Iterator[Proxied]:
 
 
 def test_a_run_is_prepared_started_tried_and_copied(served: Proxied, browser: Browser, tmp_path: Path) -> None:
-    looks, data = Looks(tmp_path / "screenshots"), tmp_path / "data"
+    looks, data = Looks(SCREENSHOTS / "train-page"), tmp_path / "data"
     with served.logged_in(browser, "/d/corpus") as page:
         page.set_default_timeout(PATIENCE_MS)
         page.get_by_role("link", name="Train a model").wait_for()
