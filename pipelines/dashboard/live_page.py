@@ -174,12 +174,13 @@ class _Seen:
         """(what, value) for the tiles at the top."""
         failed = f", {formatting.count(self.failed)} could not be read" if self.failed else ""
         clips = [
-            ("clips", formatting.count(self.clips)),
+            ("clip" if self.clips == 1 else "clips", formatting.count(self.clips)),
             ("of video in clips", formatting.clock(self.seconds)),
         ]
         if self.job is None:
             state = ("a job is writing", "running") if self.growing else ("no job is writing", "finished")
-            return [state, (f"sources read{failed}", formatting.count(self.ok)), *clips]
+            sources = "source" if self.ok == 1 else "sources"
+            return [state, (f"{sources} read{failed}", formatting.count(self.ok)), *clips]
         job = self.job
         rate = f"{job.video_s / job.elapsed_s:.1f}" if job.elapsed_s and job.video_s else "–"
         doing = job.stage if job.running else "stopped" if job.ended is not None else "silent"

@@ -15,7 +15,7 @@ export function offerPreparing(found) {
   const isReady = !found || (found.mayChange ? found.state === "current" && !(splits && holdOut.checked) : found.isComplete);
   box.hidden = !found || (found.state === "current" && !splits);
   if (box.hidden) return true;
-  const why = found.state === "current" ? "" : found.why || "A run reads the clips from shards, which are not written yet.";
+  const why = found.state === "current" ? "" : `A run reads the clips from shards, which are ${found.why ? "not up to date" : "not written yet"}. ${found.why}`;
   words.textContent = found.mayChange ? why : `${why} Only the dataset's owner or an admin can write them.`;
   holdOut.parentElement.hidden = !splits;
   holdOut.nextSibling.textContent = `Hold out ${count(found.heldOut)} of ${counted(found.videos, "video")}, to measure the loss on clips that the model has not seen. The decision ${found.decision} is saved again with this split.`;
