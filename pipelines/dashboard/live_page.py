@@ -104,7 +104,8 @@ class LivePage:
         if t1 <= t0 or s1 <= s0:
             return "measuring the speed …"
         clips_per_minute = 60 * (clips1 - clips0) / (t1 - t0)
-        return f"{(s1 - s0) / (t1 - t0):.1f} video-hours per hour, {clips_per_minute:.0f} clips a minute"
+        clips = formatting.clip_count(round(clips_per_minute))
+        return f"{(s1 - s0) / (t1 - t0):.1f} video-hours per hour, {clips} a minute"
 
     def _read(self) -> "_Seen":
         scores, job = self.data.refresh(), read_live(self.data.dataset.storage)
@@ -173,12 +174,13 @@ class _Seen:
         """(what, value) for the tiles at the top."""
         failed = f", {formatting.count(self.failed)} could not be read" if self.failed else ""
         clips = [
-            ("clips", formatting.count(self.clips)),
+            ("clip" if self.clips == 1 else "clips", formatting.count(self.clips)),
             ("of video in clips", formatting.clock(self.seconds)),
         ]
         if self.job is None:
             state = ("a job is writing", "running") if self.growing else ("no job is writing", "finished")
-            return [state, (f"sources read{failed}", formatting.count(self.ok)), *clips]
+            sources = "source" if self.ok == 1 else "sources"
+            return [state, (f"{sources} read{failed}", formatting.count(self.ok)), *clips]
         job = self.job
         rate = f"{job.video_s / job.elapsed_s:.1f}" if job.elapsed_s and job.video_s else "–"
         doing = job.stage if job.running else "stopped" if job.ended is not None else "silent"
