@@ -5,6 +5,7 @@ depend on how they are sharded, to the last bit. Both have the arithmetic and th
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cache, partial
 from typing import Any
 
 import torch
@@ -45,6 +46,8 @@ class ExactAdamW(torch.optim.Optimizer):
     @torch.no_grad()
     def step(self, closure: Any = None) -> None:
         """One update of every parameter that has a gradient."""
+        # PyTorch would convert a Python number anew for each operation, which takes as long as a small tensor's update.
+        scalar = cache(partial(torch.tensor, dtype=torch.float32))
         for group in self.param_groups:
             (beta1, beta2), lr = group["betas"], group["lr"]
             chosen = [p for p in group["params"] if p.grad is not None]
@@ -59,8 +62,8 @@ class ExactAdamW(torch.optim.Optimizer):
                 t = int(state["step"])
                 w, g = local(p), local(p.grad)
                 m, v = local(state["exp_avg"]), local(state["exp_avg_sq"])
-                m.mul_(beta1).add_(g.mul(1 - beta1))
-                v.mul_(beta2).add_(g.square().mul_(1 - beta2))
-                scale = v.div(1 - beta2**t).sqrt_().add_(group["eps"])
-                w.mul_(1 - lr * group["weight_decay"])
-                w.sub_(m.div(1 - beta1**t).div_(scale).mul_(lr))
+                m.mul_(scalar(beta1)).add_(g.mul(scalar(1 - beta1)))
+                v.mul_(scalar(beta2)).add_(g.square().mul_(scalar(1 - beta2)))
+                scale = v.div(scalar(1 - beta2**t)).sqrt_().add_(scalar(group["eps"]))
+                w.mul_(scalar(1 - lr * group["weight_decay"]))
+                w.sub_(m.div(scalar(1 - beta1**t)).div_(scale).mul_(scalar(lr)))
