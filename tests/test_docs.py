@@ -35,7 +35,8 @@ def broken_links(text: str, page: Path) -> Iterator[str]:
 
 def commands(text: str) -> Iterator[list[str]]:
     """The arguments of each `clipmill ...` in shell blocks and code spans."""
-    shell = "\n".join(code for language, code in FENCED.findall(text) if language == "sh").replace("\\\n", " ")
+    blocks = [code for language, code in FENCED.findall(text) if language in ("sh", "shell")]  # only `sh` is also run
+    shell = "\n".join(blocks).replace("\\\n", " ")
     spans = [" ".join(span.split()) for span in re.findall(r"`([^`]+)`", FENCED.sub("", text))]
     for line in [*shell.splitlines(), *spans]:
         for found in re.findall(r"(?:^ *|bin/|&& |\$\(|=\S* |-- )clipmill ((?:(?! [|&>;]| 2>).)+)", line):
