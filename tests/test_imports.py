@@ -25,8 +25,8 @@ COMPATIBILITY = "_released"
 FOLDERS = {
     "curation": (
         "version moved mounts _cgroups machine own_packages ray_usage gpu url_secrets addresses errors data_files "
-        "stored_records scratch weights fetch video cuts clips scoring scorers dataset decisions source stored_clip "
-        "cluster runs"
+        "plurals stored_records scratch weights fetch video cuts clips scoring scorers dataset decisions source "
+        "stored_clip cluster runs"
     ),
     # The other actors come after these.
     "workers": "garbage threads cpu_clock watchdog wire _blocks child node_check ledger tasks rendering _isolated "

@@ -16,6 +16,7 @@ import click
 import numpy as np
 
 from curation.fetch.path_option import LocalPath
+from curation.plurals import agreeing, counted
 from model.commands.study import study
 from model.evaluation.errors import EvaluationError
 
@@ -117,7 +118,8 @@ def fvd_command(
             gathered = gather(islice(read(videos, found), most), network, fit=fit, batch=batch)
             if gathered.count < 2:  # said before the other set is measured, which may take hours
                 why = f": {found.left_out[0]}" if found.left_out else ""
-                raise EvaluationError(f"{place}: {gathered.count} usable videos; a distribution needs 2{why}")
+                usable = counted(gathered.count, "usable video")
+                raise EvaluationError(f"{place}: {usable}; a distribution needs 2{why}")
             moments.append(gathered)
         distance = frechet_distance(*moments)
     counts = [each.count for each in moments]
@@ -141,7 +143,8 @@ def fvd_command(
 def _warn(counts: Sequence[int], about: Sequence[_Set], fps: float | None) -> None:
     for name, found in zip(("real", "sampled"), about, strict=True):
         if found.left_out:
-            click.echo(f"warning: {len(found.left_out)} {name} videos were left out: {found.left_out[0]}", err=True)
+            videos, were = counted(len(found.left_out), f"{name} video"), agreeing(len(found.left_out), "were")
+            click.echo(f"warning: {videos} {were} left out: {found.left_out[0]}", err=True)
     if counts[0] != counts[1]:
         click.echo("warning: the distance depends on the number of videos, which differs; see --max", err=True)
     if min(counts) < 2048:
@@ -187,7 +190,8 @@ def likeness_command(
         references, videos = (by_name(find_videos([place])) for place in (reference, sampled))
         alone = [each.where for name, each in videos.items() if name not in references]
         if alone:
-            raise EvaluationError(f"{alone[0]}: {reference} has no video of that name ({len(alone)} have none)")
+            have = agreeing(len(alone), "have")
+            raise EvaluationError(f"{alone[0]}: {reference} has no video of that name ({len(alone)} {have} none)")
         found: dict[str, dict[str, float]] = {}
         for name, video in _watched([*videos.items()]):
             one, other = (first_frames(each, frames).pixels for each in (references[name], video))
@@ -204,7 +208,8 @@ def likeness_command(
     units = {"psnr_db": "PSNR {:.2f} dB", "lpips": "LPIPS {:.4f}", "clip_s": "CLIP-S {:.4f}"}
     worst = min(found, key=lambda name: found[name]["psnr_db"])
     click.echo(", ".join(units[name].format(mean) for name, mean in means.items()))
-    click.echo(f"  over {len(found):,} videos; the lowest PSNR is that of {worst}, {found[worst]['psnr_db']:.2f} dB")
+    videos = counted(len(found), "video")
+    click.echo(f"  over {videos}; the lowest PSNR is that of {worst}, {found[worst]['psnr_db']:.2f} dB")
 
 
 @evaluate.command("loss")
@@ -226,7 +231,8 @@ def loss_command(
 ) -> None:
     """The held-out loss of each MODEL on the same clips and noise, with 95 % intervals over videos.
 
-    Each model after the first is also compared with it, clip by clip.
+    A MODEL is a folder of SVD or Wan, a run or a checkpoint. Each one after the first is also compared with it,
+    clip by clip.
     """
     logging.basicConfig(level=logging.INFO, format="%(message)s")
     from model.data.subset import DECISION_FILE
@@ -243,8 +249,9 @@ def loss_command(
     if as_json:
         click.echo(json.dumps(found, indent=1))
         return
-    shape = f"{found['frames']} frames of {found['width']}x{found['height']}"
-    click.echo(f"{len(found['keys'])} clips of {found['videos']} videos, {shape}, out of {found['usable']}")
+    shape = f"{counted(found['frames'], 'frame')} of {found['width']}x{found['height']}"
+    measured = f"{counted(len(found['keys']), 'clip')} of {counted(found['videos'], 'video')}"
+    click.echo(f"{measured}, {shape}, out of {found['usable']}")
     for each in found["models"]:
         click.echo(f"{each['model']}: loss {each['loss']:.4f} {_interval(each['interval'])}")
         click.echo("  " + ", ".join(f"{band} {loss:.4f}" for band, loss in each["bands"].items()))
@@ -261,7 +268,7 @@ def _finite(numbers: dict[str, float]) -> dict[str, float | None]:
 
 
 def _shape(frames: np.ndarray) -> str:
-    return f"{len(frames)} frames of {frames.shape[2]}x{frames.shape[1]}"
+    return f"{counted(len(frames), 'frame')} of {frames.shape[2]}x{frames.shape[1]}"
 
 
 @contextmanager
@@ -270,10 +277,11 @@ def _explained() -> Iterator[None]:
     from model.data.shards import DataError
     from model.network.checkpoints import CheckpointError
     from model.tasks.description import ModelDirectoryError
+    from model.tasks.lora_files import LoraError
 
     try:
         yield
-    except (EvaluationError, DataError, ModelDirectoryError, CheckpointError, OSError) as error:
+    except (EvaluationError, DataError, ModelDirectoryError, CheckpointError, LoraError, OSError) as error:
         raise click.ClickException(str(error)) from error
 
 
@@ -284,5 +292,5 @@ def _watched(things: Sequence[Any], most: int | None = None) -> Iterator[Any]:
 
     console, total = Console(stderr=True), min(most or len(things), len(things))
     yield from track(
-        things, f"{total:,} videos", total=total, console=console, disable=not sys.stderr.isatty(), transient=True
+        things, counted(total, "video"), total=total, console=console, disable=not sys.stderr.isatty(), transient=True
     )

@@ -14,6 +14,7 @@ import torch
 from torch import Tensor
 
 from curation.fetch.path_option import LocalPath
+from curation.plurals import agreeing, counted
 from model.commands import sample_options as option
 from model.commands.sample_list import read_list
 from model.commands.sample_options import DTYPES, SharedOptions, TaskCommand, shared, task_option
@@ -21,6 +22,7 @@ from model.commands.sample_run import RANDOM_WARNING, Run, clear_errors
 from model.commands.sample_wan import WanRun
 from model.commands.work_share import work_share
 from model.families.wan.directory import is_wan
+from model.families.wan.lora import wan_lora_file
 from model.tasks.description import FILE, TASKS, ModelDescription
 from model.tasks.lora_files import write_for_comfyui
 from model.tasks.video_model import VideoModel
@@ -236,9 +238,10 @@ def many(shared: SharedOptions, listed: Path, augmentation: float | None, frames
             else:
                 size = {"width": run.size[0], "height": run.size[1]}
                 run.write(partial(_start_from, TextToVideo(run.model), row.prompt, settled | size))
-    click.echo(f"{folder}: {len(left) - failed} videos sampled, {len(mine) - len(left)} were there already")
+    videos, kept = counted(len(left) - failed, "video"), len(mine) - len(left)
+    click.echo(f"{folder}: {videos} sampled, {kept} {agreeing(kept, 'were')} there already")
     if failed:
-        raise click.ClickException(f"{failed} images cannot be read")
+        raise click.ClickException(f"{counted(failed, 'image')} cannot be read")
 
 
 def _start_from(task: Any, start: Any, settled: dict[str, Any], progress: Any) -> Tensor:
@@ -281,7 +284,9 @@ def convert(source: Path, target: Path, dtype: str, allow_pickle: bool, lora: bo
       clipmill sample convert --lora run/03-camera-horizontal/lora horizontal.safetensors
     """
     if is_wan(source):
-        raise click.UsageError(f"{source} is a Wan model, and only SVD's are converted")
+        raise click.UsageError(f"{source} is a Wan model, and only SVD's are converted; diffusers reads it as it is")
+    if lora and (file := wan_lora_file(source)):
+        raise click.UsageError(f"{file} is a LoRA of Wan, and needs no conversion; copy it into ComfyUI's models/loras")
     if lora:
         if target.suffix != ".safetensors":
             raise click.BadParameter(f"{target}: ComfyUI looks for files that end in .safetensors", param_hint="TARGET")

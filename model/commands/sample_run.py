@@ -12,6 +12,7 @@ import click
 import torch
 from torch import Tensor
 
+from curation.plurals import counted
 from model.commands.sample_options import DTYPES, SharedOptions
 from model.data.selection import MOSTLY_KEPT
 from model.families.wan.directory import is_wan
@@ -73,7 +74,7 @@ class Writer:
                     sheet.add(step, steps, denoised)
 
             path = write_video(pass_on(sample_frames(progress)), self.output, fps=self.fps)
-        click.echo(f"{path}: {written} frames of {self.size[0]} x {self.size[1]} at {self.fps:g} fps")
+        click.echo(f"{path}: {counted(written, 'frame')} of {self.size[0]} x {self.size[1]} at {self.fps:g} fps")
         if sheet is not None:
             click.echo(f"{sheet.path}: the video after {', '.join(map(str, sheet.steps))} steps")
         if shared.contact_sheet:

@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 
 from curation.fetch.path_option import LocalPath
+from curation.plurals import agreeing, counted
 from model.evaluation.errors import EvaluationError
 
 
@@ -46,7 +47,8 @@ def make_command(models: tuple[str, ...], output: Path, prompts: Path | None, vo
     except (EvaluationError, DataError, OSError) as error:
         raise click.ClickException(str(error)) from error
     click.echo(
-        f"{output}: {len(made.tasks)} tasks with {votes} raters each, {len(made.checks)} attention checks. "
+        f"{output}: {counted(len(made.tasks), 'task')} with {counted(votes, 'rater')} each, "
+        f"{counted(len(made.checks), 'attention check')}. "
         f"Next: clipmill evaluate study serve {shlex.quote(str(output))}"
     )
 
@@ -111,9 +113,10 @@ def score_command(folder: Path, as_json: bool) -> None:
         click.echo(found.questions[question])
         for model, each in sorted(rated.items(), key=lambda pair: -pair[1].elo):
             votes = each.wins + each.losses
-            share = f"preferred in {100 * each.wins / votes:.0f} % of {votes} votes" if votes else "no votes"
+            share = f"preferred in {100 * each.wins / votes:.0f} % of {counted(votes, 'vote')}" if votes else "no votes"
             click.echo(f"  {model:<{width}}  Elo {each.elo:7.1f}  [{each.low:.1f}, {each.high:.1f}]  {share}")
+    ignored = len(result.inattentive)
     click.echo(
-        f"{result.tasks_done} of {result.tasks} tasks are done, by {result.raters} raters"
-        + (f"; {len(result.inattentive)} are not counted, who preferred a mosaic" if result.inattentive else "")
+        f"{result.tasks_done} of {counted(result.tasks, 'task')} are done, by {counted(result.raters, 'rater')}"
+        + (f"; {ignored} {agreeing(ignored, 'are')} not counted, who preferred a mosaic" if ignored else "")
     )

@@ -20,6 +20,7 @@ import click
 from curation.addresses import why_not_head
 from curation.fetch.input_policy import from_environment
 from curation.fetch.path_option import LocalPath
+from curation.plurals import counted
 from model.commands.work_share import work_share
 
 INTERRUPTED = 143  # as a process that SIGTERM ended: schedulers start it again
@@ -337,11 +338,11 @@ def index_command(shards: tuple[str, ...], summary: bool) -> None:
     def act() -> None:
         urls = find_shards(shards)
         for url in () if summary else urls:
-            click.echo(f"{url}: {reindex(url)} samples")
+            click.echo(f"{url}: {counted(reindex(url), 'sample')}")
         if summary or len(urls) >= FROM_SHARDS:
-            click.echo(f"summarizing {len(urls)} shards")
+            click.echo(f"summarizing {counted(len(urls), 'shard')}")
             for url, count in write_summaries(urls):
-                click.echo(f"{url}: {count} shards")
+                click.echo(f"{url}: {counted(count, 'shard')}")
 
     explained(act)
 

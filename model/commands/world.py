@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from curation.fetch.path_option import LocalPath
+from curation.plurals import counted
 from model.commands.train import explained
 
 
@@ -38,7 +39,7 @@ def render_command(folder: Path, videos: int, seed: int) -> None:
             raise click.ClickException(f"{folder} holds other files, which could be replaced; name a new folder")
         for _ in with_progress(write_corpus(folder, videos, seed), videos, "videos"):
             pass
-        click.echo(f"{folder / LIST} lists the shots of {videos} videos")
+        click.echo(f"{folder / LIST} lists the shots of {counted(videos, 'video')}")
 
     explained(act)
 

@@ -9,6 +9,8 @@ from safetensors import SafetensorError
 from safetensors.torch import load_file, save_file
 from torch import nn
 
+from curation.plurals import counted
+
 CONFIG_FILE = "open_clip_config.json"
 WEIGHTS_FILE = "model.safetensors"
 
@@ -89,7 +91,7 @@ def load_tower(folder: Path, tower: Literal["image", "text"], dtype: torch.dtype
         clip.register_buffer("attn_mask", torch.full((length, length), float("-inf")).triu(1), persistent=False)
     if missing or surplus:
         raise EncoderError(
-            f"{folder / WEIGHTS_FILE}: {len(missing)} keys missing {missing[:10]}, "
+            f"{folder / WEIGHTS_FILE}: {counted(len(missing), 'key')} missing {missing[:10]}, "
             f"{len(surplus)} surplus {surplus[:10]}"
         )
     return module.eval().requires_grad_(False), config

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 import numpy as np
 
+from curation.plurals import counted
 from model.data.shards import CAPTION_COLUMNS
 from model.data.table import SampleTable
 
@@ -39,8 +40,8 @@ def advice(table: SampleTable, weights: Mapping[str, float]) -> str:
         return ""
     least = min(weight for weight in weights.values() if weight)
     line = ", ".join(f"{kind}: {weight:g}" for kind, weight in {**weights, **dict.fromkeys(found, least)}.items())
-    held = " and ".join(f"{count} {kind}" for kind, count in found.items())
+    held = " and ".join(counted(count, f"{kind} caption") for kind, count in found.items())
     return (
-        f"the shards hold {held} captions that this stage does not train on, because its caption_weights do not name "
+        f"the shards hold {held} that this stage does not train on, because its caption_weights do not name "
         f"them. To train on them too: `caption_weights: {{{line}}}`"
     )

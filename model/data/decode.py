@@ -19,6 +19,7 @@ import numpy as np
 from PIL import Image, ImageCms, ImageOps
 
 from curation.clips.mask import Mask, draw_mask
+from curation.plurals import counted
 from curation.video.color import shown_frames, to_rgb
 
 _HEIC_BRANDS = (b"heic", b"heix", b"hevc", b"mif1", b"msf1")
@@ -209,7 +210,8 @@ def pick_frames(
         if low * 0.99 <= native / k <= high * 1.01 and k * (frames - 1) <= n - 1
     ]  # fmt: skip
     if not strides:
-        raise CannotRead(f"has {n} frames at {native:.2f} fps: {frames} frames at {low:g} to {high:g} fps do not fit")
+        has = f"has {counted(n, 'frame')} at {native:.2f} fps"
+        raise CannotRead(f"{has}: {frames} frames at {low:g} to {high:g} fps do not fit")
     stride = strides[choose.integers(len(strides))]
     span_s = (frames - 1) * stride / native
     latest = int(np.searchsorted(times_s, times_s[-1] - span_s + 0.5 / native, side="right"))
@@ -244,7 +246,7 @@ def spread(times_s: np.ndarray, frames: int) -> tuple[np.ndarray, float]:
     """
     n = len(times_s)
     if n < frames:
-        raise CannotRead(f"has {n} frames; {frames} are needed")
+        raise CannotRead(f"has {counted(n, 'frame')}; {frames} are needed")
     wanted = np.arange(frames) * n // frames
     taken = float(times_s[wanted[-1]] - times_s[0])
     return wanted, (frames - 1) / taken if taken > 0 else 0.0

@@ -18,6 +18,7 @@ from safetensors.torch import load, save
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from curation.plurals import counted
 from model.conditioning.latents import Autoencoder
 from model.data.buckets import Bucket
 from model.data.decode import CannotRead
@@ -102,7 +103,7 @@ def read_latents(data: bytes, sample: TrainingSample, bucket: Bucket) -> Trainin
             f"holds latents of {frames}x{ends.shape[1]}x{ends.shape[2]}; {bucket} is asked: precompute them for it"
         )
     if frames > bucket.frames and bucket.frames > 1:
-        raise CannotRead(f"holds {frames} frames, {bucket.frames} are asked: precompute latents for this stage")
+        raise CannotRead(f"holds {counted(frames, 'frame')}, not {bucket.frames}: precompute latents for this stage")
     if not (mean.isfinite().all() and logvar.isfinite().all()):
         raise CannotRead("holds latents that are not finite")
     sample.mean = mean[: bucket.frames].float().numpy()

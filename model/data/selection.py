@@ -11,13 +11,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.shard_summary import GROUPS, Block
+from curation.plurals import agreeing, counted
 from model.data.buckets import nearest_size
 from model.data.shards import MEDIA, DataError
 from model.data.table import SampleTable
 
 _USABLE = 255  # among the numbers of reasons
 _ANY_SIZE = ((1, 1),)
-_OTHER_LATENTS = "are latents of another shape"
+_OTHER_LATENTS = "have latents of another shape"
 MOSTLY_KEPT = 0.6
 """A crop that keeps less of the image is worth a warning. From 4:3 to 16:9 it keeps 0.75, from a square 0.56."""
 
@@ -64,8 +65,8 @@ class Selection:
         return int(self.counts.sum())
 
     def __str__(self) -> str:
-        lost = ", ".join(f"{n} {reason}" for reason, n in self.dropped.items() if n)
-        return f"{len(self)} samples" + (f" (left out: {lost})" if lost else "")
+        lost = _reasons(self.dropped)
+        return counted(len(self), "sample") + (f" (left out: {lost})" if lost else "")
 
     def __getitem__(self, place: int) -> int:
         """`samples[place]`, from one index."""
@@ -196,7 +197,7 @@ def _tests(block: Block, wanted: Wanted, image: bool) -> Iterator[tuple[str, np.
     lengths, labels = block.groups["length"].values, block.groups["labels"].values
     if wanted.frames > 1 and not image:
         images = [extension for extension, kind in MEDIA.items() if kind == "image"]
-        yield "length", _among(lengths, "media", images), "are single images"
+        yield "length", _among(lengths, "media", images), "have only one frame"
         latents = _among(lengths, "media", ["latents"])
         frames, rate = _numbers(lengths, "frames"), _numbers(lengths, "rate_fps")
         known = np.isfinite(frames) & np.isfinite(rate) & ~latents
@@ -230,16 +231,19 @@ def fits(frames: np.ndarray, rate: np.ndarray, wanted: int, rates_fps: tuple[flo
     return (rate / stride >= rates_fps[0] * 0.99) & (stride * (wanted - 1) <= frames - 1)
 
 
+def _reasons(dropped: dict[str, int]) -> str:
+    return ", ".join(f"{count} {agreeing(count, reason)}" for reason, count in dropped.items() if count)
+
+
 def _none_usable(table: SampleTable, dropped: dict[str, int], wanted: Wanted) -> DataError:
-    reasons = ", ".join(f"{count} {reason}" for reason, count in dropped.items() if count)
-    message = f"none of {len(table)} samples can be used: {reasons}."
+    message = f"none of {counted(len(table), 'sample')} can be used: {_reasons(dropped)}."
     if dropped.get("are too short for the frames asked"):
         low, high = wanted.rates_fps
         lengths = (block.groups["length"] for _, block in table.blocks(["length"]))
         longest = max(np.nan_to_num(_numbers(values, "frames"))[codes].max(initial=0) for values, codes in lengths)
         message += (
             f" {wanted.frames} frames at {low:g} to {high:g} fps are asked; the longest clip has "
-            f"{int(longest)} frames. Ask for fewer frames, or raise the upper end of `fps`."
+            f"{counted(int(longest), 'frame')}. Ask for fewer frames, or raise the upper end of `fps`."
         )
     if dropped.get("have no caption"):
         message += " Text-to-video needs captions: turn captioning on in the curation job, or train image_to_video."
@@ -248,4 +252,5 @@ def _none_usable(table: SampleTable, dropped: dict[str, int], wanted: Wanted) ->
         message += " Precompute latents for this stage, or name the shards of clips in its `data`."
     if dropped.get("have no motion score"):
         message += " The motion bucket comes from the score motion.coarse: turn it on in the curation job."
-    return DataError(f"{table.urls[0]} and {len(table.urls) - 1} more shards: {message}")
+    others = f" and {counted(len(table.urls) - 1, 'more shard')}" if len(table.urls) > 1 else ""
+    return DataError(f"{table.urls[0]}{others}: {message}")

@@ -39,6 +39,7 @@ from curation.dataset.shard_summary import CAPTION_COLUMNS as CAPTION_COLUMNS
 from curation.dataset.shard_summary import FACTS, facts_of_export, roles
 from curation.dataset.storage import DESKTOP_FILES
 from curation.fetch.braces import expand_braces
+from curation.plurals import agreeing, counted
 from model.data.decode import measured_facts
 from model.data.faults import is_passing, retry
 from model.data.held import held_shard, list_held
@@ -304,7 +305,8 @@ def scan_tar(url: str) -> pa.Table:
         raise ShardError(f"{url}: not a whole tar file ({error}); copy, pack or export it again") from error
     bare = [key for key, row in samples.items() if "media" not in row]
     if bare:
-        raise ShardError(f"{url}: {len(bare)} samples have no video, image or latents, first {bare[0]}")
+        samples = f"{counted(len(bare), 'sample')} {agreeing(len(bare), 'have')}"
+        raise ShardError(f"{url}: {samples} no video, image or latents, first {bare[0]}")
     if not samples:
         raise ShardError(f"{url}: an empty tar, or no member is called KEY.mp4 or the like ({', '.join(MEDIA)})")
     _opened.cache_clear()  # another file may have had the name

@@ -24,6 +24,7 @@ from curation.dataset.shard_listing import INDEX, SPLITS, TAR, Entry, Listing, i
 from curation.dataset.shard_summary import BLOCK_SHARDS
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
+from curation.plurals import counted
 from model.data.faults import is_passing
 from model.data.shards import DataError
 
@@ -73,7 +74,7 @@ def subset_index(versions: Versions, source: str, name: str) -> Hold:
     subset, missing = _subset(versions, listing, decision)
     if missing:
         way_out = f"Export {versions.name} again if it keeps them too, {own_shards}"
-        raise DataError(f"{shards} lacks {missing} clips of decision {name}. {way_out}")
+        raise DataError(f"{shards} lacks {counted(missing, 'clip')} of decision {name}. {way_out}")
     try:
         write_listing(storage, versions.folder(hold.name), subset)
         versions.write_summaries(hold.name)

@@ -25,6 +25,7 @@ import pyarrow.parquet as pq
 from curation.dataset import shard_summary
 from curation.dataset.shard_summary import BLOCK_SHARDS, FROM_SHARDS, Block, Quantiles
 from curation.dataset.storage import Storage
+from curation.plurals import agreeing, counted
 from model.data.faults import is_passing
 from model.data.held import list_held
 from model.data.input_storage import InputStorage
@@ -216,7 +217,8 @@ class SampleTable:
             held[number] = index.filter(pa.array([key in keys for key in index["key"].to_pylist()], pa.bool_()))
             there.update(held[number]["key"].to_pylist())
         if keys != there and (missing := len(keys - there - removed_clips(self.urls))):
-            raise DataError(f"data.only: {path} lists {len(keys)} clips, of which {missing} are not in the shards")
+            listed, are = counted(len(keys), "clip"), agreeing(missing, "are")
+            raise DataError(f"data.only: {path} lists {listed}, of which {missing} {are} not in the shards")
         if not keys:
             raise DataError(f"data.only: {path} lists no clip")
         return SampleTable(self.urls, held)

@@ -2,22 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
+import torch
 
 from model.data._splits import held_out_folders
 from model.data.latents import autoencoder_hash
 from model.data.overlap import video_of
 from model.evaluation.errors import EvaluationError
+from model.families.svd.family import Svd
+from model.families.wan.directory import is_wan, usual_shape
+from model.families.wan.family import Wan
+from model.families.wan.model import WanModel
+from model.tasks.camera_lora import LoraAdapters
 from model.tasks.video_model import VideoModel
+from model.training.family import Family
+from model.training.launch.failures import OWN_ERRORS
 from model.training.launch.ranks import process_group
 from model.training.reports.held_out import HeldOutLoss
 from model.training.run_file.config import ComputeConfig, DataConfig, StageConfig, Task
+from model.training.run_file.config_file import ConfigError
 from model.training.stage_data.latents_check import check_autoencoder
 from model.training.stage_data.samples import stage_data
+from model.training.tools.trained_models import Trained, trained_model
 
 _RESAMPLES = 2000
 
@@ -28,6 +41,7 @@ def held_out_losses(
     """The loss of each model on the same clips and noise, and its difference from the first model's.
 
     Args:
+        models: folders of SVD or Wan, or what `trained_model` takes.
         shards: an export with a split stands for its held-out clips.
         settings: keys of a stage. Task, frames and size are otherwise those of the first model.
 
@@ -37,23 +51,21 @@ def held_out_losses(
     """
     data = DataConfig(shards=tuple(url for each in shards for url in held_out_folders([each]) or [each]))
     results: list[dict[str, Any]] = []
-    with process_group(threads=0) as ranks:
-        for path in models:
-            model = VideoModel.load(path, device=ranks.device)
-            about, kind = model.description, (model.description.task, autoencoder_hash(model.autoencoder))
+    with _resolved(models) as resolved, process_group(threads=0) as ranks:
+        for path, trained in zip(models, resolved, strict=True):
+            model, usual = _loaded(trained, ranks.device)
+            kind = (usual.task, autoencoder_hash(model.autoencoder))
             if not results:
-                first_kind = kind
-                task = cast(Task, about.task)  # the description has checked it
-                stage = StageConfig(name="held out", task=task, frames=about.frames, uncaptioned="train")
-                stage = replace(stage, **{"height": about.height, "width": about.width, **settings})
+                first_kind, stage = kind, replace(usual, **settings)
             if kind != first_kind:
                 raise EvaluationError(
                     f"{path} is {' on '.join(kind)}, but {models[0]} is {' on '.join(first_kind)}: losses of "
                     "different tasks or autoencoders cannot be compared"
                 )
             try:
-                found = stage_data(data, stage, seed=0, size_multiple=model.size_multiple)
-            except ValueError as error:
+                model.check([stage])
+                found = stage_data(data, stage, seed=0, size_multiple=model.size_multiple, motion=model.needs_motion)
+            except (ConfigError, ValueError) as error:
                 raise EvaluationError(f"{path}: {error}") from error
             check_autoencoder(found.table, model.autoencoder)
             held_out = HeldOutLoss(
@@ -75,6 +87,33 @@ def held_out_losses(
             del model, held_out  # before the next one is loaded
     shape = {key: getattr(stage, key) for key in ("task", "frames", "height", "width", "p_mean", "p_std")}
     return shape | {"usable": found.summary, "keys": keys, "videos": len(set(videos)), "models": results}
+
+
+@contextmanager
+def _resolved(models: Sequence[str]) -> Iterator[list[Trained]]:
+    """A checkpoint is exported in a process group of its own, so all are resolved before any is measured."""
+    with ExitStack() as stack:
+        try:
+            resolved = [stack.enter_context(trained_model(Path(each))) for each in models]
+        except OWN_ERRORS as error:
+            raise EvaluationError(str(error)) from error
+        yield resolved
+
+
+def _loaded(trained: Trained, device: torch.device) -> tuple[Family, StageConfig]:
+    """Return a model with its LoRA, and a stage with the task and the shape that it was trained on."""
+    loras = [] if trained.lora is None else [(str(trained.lora), 1.0)]
+    stage = partial(StageConfig, name="held out", uncaptioned="train")
+    if is_wan(trained.model):
+        wan, shape = WanModel.load(trained.model), usual_shape(trained.model, loras)
+        wan.prepare_for_sampling(device, loras)
+        return Wan(wan), stage(task="text_to_video", frames=shape.frames, height=shape.height, width=shape.width)
+    svd = VideoModel.load(trained.model, device=device)
+    if trained.lora is not None:
+        LoraAdapters(svd.unet).load(trained.lora)
+    about = svd.description
+    task = cast(Task, about.task)  # the description has checked it
+    return Svd(svd), stage(task=task, frames=about.frames, height=about.height, width=about.width)
 
 
 def interval(values: np.ndarray, videos: Sequence[str]) -> list[float] | None:

@@ -19,6 +19,7 @@ import torch
 from PIL import Image
 
 from curation.dataset.lists import ListError, read_list
+from curation.plurals import agreeing
 from model.evaluation.errors import EvaluationError
 from model.evaluation.study import SITTING, Study, Task
 from model.evaluation.videos import Video, by_name, find_videos, first_frames
@@ -161,7 +162,8 @@ def _prompts(path: Path, names: Sequence[str]) -> dict[str, str]:
         raise EvaluationError(str(error)) from error
     missing = [name for name in names if not found.get(_plain(name))]
     if missing:
-        raise EvaluationError(f"{path}: has no prompt for {missing[0]} ({len(missing)} are missing)")
+        are = agreeing(len(missing), "are")
+        raise EvaluationError(f"{path}: has no prompt for {missing[0]} ({len(missing)} {are} missing)")
     return {name: found[_plain(name)] for name in names}
 
 

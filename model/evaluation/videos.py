@@ -14,6 +14,7 @@ import av
 import numpy as np
 from PIL import Image
 
+from curation.plurals import agreeing, counted
 from curation.video.color import shown_frames, to_rgb
 from model.data.decode import Frames, turned
 from model.data.shards import find_shards, open_shard, read_member
@@ -111,7 +112,8 @@ def first_frames(video: Video, frames: int | None, fps: float | None = None) -> 
     taken, rate = _pngs(Path(video.where), frames, fps) if of_folder else _film(video, frames, fps)
     if len(taken) < (frames or 1):
         at = f" at {fps:g} fps" if fps else ""
-        raise EvaluationError(f"{video.where}: has {len(taken)} frames{at}, and {frames or 1} are needed")
+        needed = f"{frames or 1} {agreeing(frames or 1, 'are')} needed"
+        raise EvaluationError(f"{video.where}: has {counted(len(taken), 'frame')}{at}, and {needed}")
     if len({each.shape for each in taken}) > 1:
         raise EvaluationError(f"{video.where}: its frames change size")
     return Frames(np.stack(taken), rate, 0.0)

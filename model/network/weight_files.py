@@ -18,6 +18,7 @@ from safetensors import SafetensorError, safe_open
 from safetensors.torch import save_file
 from torch import Tensor, nn
 
+from curation.plurals import counted
 from curation.version import __version__
 from model.errors import CheckpointError
 from model.permissions import follow_umask
@@ -166,4 +167,4 @@ def listing(what: str, items: Iterable[str]) -> str:
     """The number of items and the first ten of them, for an error message."""
     items = list(items)
     more = f"\n  ... and {len(items) - _LISTED} more" if len(items) > _LISTED else ""
-    return f"{len(items)} {what}{'s' if len(items) > 1 else ''}:\n  " + "\n  ".join(items[:_LISTED]) + more
+    return f"{counted(len(items), what)}:\n  " + "\n  ".join(items[:_LISTED]) + more

@@ -20,6 +20,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from curation.plurals import agreeing, counted
 from model.network.weight_files import write_weights
 from model.tasks.lora_files import CONFIG_FILE, PREFIX, WEIGHTS_FILE, LoraError, read_lora
 
@@ -229,7 +230,8 @@ class LoraAdapters:
                     )
         if wrong or not state:
             listed = "; ".join(wrong[:10]) or "the file is empty"
-            raise LoraError(f"{path}: {len(wrong)} keys do not fit this network: {listed}")
+            keys = f"{counted(len(wrong), 'key')} {agreeing(len(wrong), 'do')}"
+            raise LoraError(f"{path}: {keys} not fit this network: {listed}")
 
 
 def _inject(unet: nn.Module, name: str, config: dict[str, Any]) -> None:

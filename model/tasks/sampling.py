@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 import torch
 from torch import Tensor, nn
 
+from curation.plurals import counted
 from model.conditioning.conditioning import Conditioning
 from model.diffusion.guidance import Guider, LinearPredictionGuider, guide, per_video_scales
 from model.diffusion.preconditioning import DenoiseFunction, Denoiser
@@ -179,7 +180,7 @@ def check_frames(asked: int, trained: int) -> None:
         raise ValueError(f"frames is {asked}: a video has at least 2")
     if asked != trained:
         warnings.warn(
-            f"{asked} frames asked for, but this model was trained for {trained}: expect lower quality",
+            f"{counted(asked, 'frame')} asked for, but this model was trained for {trained}: expect lower quality",
             FrameCountWarning,
             stacklevel=3,
         )

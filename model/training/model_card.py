@@ -2,6 +2,7 @@
 
 from pathlib import PurePath
 
+from curation.plurals import counted
 from curation.url_secrets import without_secrets
 from curation.version import __version__
 from model.training.run_file.config import data_of
@@ -21,8 +22,8 @@ def model_card(trainer: StageTrainer) -> str:
         "Started from": _start(trainer),
         "Data": ", ".join(_data_names(trainer)),
         "Clips": trainer.data.summary,
-        "Samples": f"{stage.frames} frames of {stage.width}x{stage.height}, at {rates} fps",
-        "Training": f"{trainer.step} steps of {stage.global_batch}, learning rate {stage.learning_rate:g}",
+        "Samples": f"{counted(stage.frames, 'frame')} of {stage.width}x{stage.height}, at {rates} fps",
+        "Training": f"{counted(trainer.step, 'step')} of {stage.global_batch}, learning rate {stage.learning_rate:g}",
     }
     lines = ["---", f"tags: [{', '.join(tags)}]", "---", "", f"# {stage.name}", ""]
     lines += [f"A {kind} for {tags[1]}, trained with Clipmill {__version__}.", ""]

@@ -16,6 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from curation.moved import former
+from curation.plurals import counted
 from model.data.loader import load_batches
 from model.data.order import micro_batches
 from model.data.sample import TrainingSample
@@ -351,7 +352,7 @@ class StageTrainer:
             )
         if self._bad_updates.in_a_row > recovery.most_skipped:
             raise TooManyBadUpdates(
-                f"{what}, and the last {recovery.most_skipped} updates, or the last of its shape, were skipped. Their "
+                f"{what}, after {counted(recovery.most_skipped, 'skipped update')} in a row, or of its shape. The "
                 f"samples are in {path} and the files beside it. Look at these clips, lower learning_rate, or raise "
                 "recovery.spike_factor or recovery.most_skipped"
             )

@@ -14,6 +14,7 @@ import jinja2
 import numpy as np
 from PIL import Image, ImageDraw, ImageFont
 
+from curation.plurals import counted
 from model.data.decode import read_clip
 from model.data.shards import member_of
 from model.tasks.text_to_video import TextToVideo
@@ -134,9 +135,10 @@ def judge(config: TrainConfig, model: VideoModel, folder: Path, *, repeats: int,
     ratios = [each.ratio for each in nearest.values()]
     new_ratios = [clips.nearest(rendered_like(model, each, random)).ratio for each in SUBJECTS]
     findings.append(
-        f"copies of the {len(clips)} training clips: {sum(ratio < COPY_RATIO for ratio in ratios)}. A copy would be "
-        "far closer to one clip than to all others. The median ratio of the two smallest distances is "
-        f"{np.median(ratios):.2f} for these videos and {np.median(new_ratios):.2f} for newly rendered shots"
+        f"copies of the {counted(len(clips), 'training clip')}: {sum(ratio < COPY_RATIO for ratio in ratios)}. "
+        "A copy would be far closer to one clip than to all others. The median ratio of the two smallest "
+        f"distances is {np.median(ratios):.2f} for these videos and {np.median(new_ratios):.2f} for newly rendered "
+        "shots"
     )
     fps = model.description.fps
     cards = {

@@ -15,6 +15,7 @@ from model.network.weight_files import read_metadata, read_weights, write_weight
 from model.tasks.lora_files import DIFFUSERS_FILE, LoraError
 from model.training.run_file.config import LoraConfig
 
+_PREFIX = "diffusion_model.blocks."
 _WANS_NAMES = {
     "attn1.to_q": "self_attn.q", "attn1.to_k": "self_attn.k", "attn1.to_v": "self_attn.v",
     "attn1.to_out.0": "self_attn.o",
@@ -47,8 +48,16 @@ def write_lora(weights: dict[str, Tensor], lora: LoraConfig, folder: Path) -> No
         assert match is not None
         block, layer, side = match.groups()
         scale = lora.alpha / lora.rank if side == "lora_B" else 1.0
-        written[f"diffusion_model.blocks.{block}.{_WANS_NAMES[layer]}.{side}.weight"] = weight * scale
+        written[f"{_PREFIX}{block}.{_WANS_NAMES[layer]}.{side}.weight"] = weight * scale
     write_weights(written, folder / DIFFUSERS_FILE)
+
+
+def wan_lora_file(path: Path) -> Path | None:
+    """Return the file, if a folder or a file is a LoRA as `write_lora` writes it. Raises CheckpointError."""
+    file = path / DIFFUSERS_FILE if path.is_dir() else path
+    if file.suffix != ".safetensors" or not file.is_file():
+        return None
+    return file if any(key.startswith(_PREFIX) for key in read_weights(file)) else None
 
 
 @torch.no_grad()

@@ -12,6 +12,7 @@ import torch
 from safetensors import SafetensorError
 from torch import Tensor
 
+from curation.plurals import counted
 from curation.weights.compat import ensure_torchvision
 from model.errors import ModelDirectoryError, SamplingError
 from model.families.json_files import read_json
@@ -152,7 +153,8 @@ def _network(kind: Any, folder: Path, **options: Any) -> Any:
     with _reading(folder):
         network, report = kind.from_pretrained(folder, use_safetensors=True, output_loading_info=True, **options)
     if missing := sorted(report["missing_keys"]):
-        raise ModelDirectoryError(f"{folder} lacks {len(missing)} weights, first {missing[0]}; download it again")
+        weights = counted(len(missing), "weight")
+        raise ModelDirectoryError(f"{folder} lacks {weights}, first {missing[0]}; download it again")
     if hasattr(network, "register_to_config"):  # diffusers would write this path into a model that gets published
         network.register_to_config(_name_or_path="")
     return network

@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from curation.plurals import in_agreement
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 from model.training._output import (
     Folder,
@@ -194,7 +195,7 @@ def compare_settings(manifest: Manifest, now: Mapping[str, Any], where: Folder) 
 
 
 def _short(value: Any) -> str:
-    text = json.dumps(value)
+    text = in_agreement(json.dumps(value))
     return text if len(text) < 60 else text[:57] + "..."
 
 

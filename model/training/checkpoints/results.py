@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from curation.moved import former
+from curation.plurals import agreeing, counted
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import retry
 from model.data.shards import DataError
@@ -192,7 +193,7 @@ def _compare(trained: Manifest, now: Mapping[str, Any], stage: StageConfig, fold
 
 
 def _check_steps(step: int, stage: StageConfig, folder: Folder, later: list[Folder], *, can_resume: bool) -> None:
-    differs = f"{folder} was trained for {step} steps, {stage.steps} are asked"
+    differs = f"{folder} was trained for {counted(step, 'step')}, {stage.steps} {agreeing(stage.steps, 'are')} asked"
     if step > stage.steps:
         raise CheckpointProblem(f"{differs}: choose another `output`")
     if step == stage.steps:

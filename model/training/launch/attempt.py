@@ -17,6 +17,7 @@ from typing import Any, Literal, NoReturn
 import torch
 import torch.distributed as dist
 
+from curation.plurals import counted
 from model.training._first_rank import on_first_rank
 from model.training.launch import failures, torchrun
 from model.training.launch.failures import Interrupted, RankLost
@@ -243,8 +244,8 @@ class Attempt:
         if outcome == "done" or self._has_trained:
             count = len(self.history.interruptions())
             log.info(
-                "%.0f %% of the run's time went into steps that were kept; %d interruption%s",
-                100 * self.history.kept_fraction(), count, "" if count == 1 else "s",
+                "%.0f %% of the run's time went into steps that were kept; %s",
+                100 * self.history.kept_fraction(), counted(count, "interruption"),
             )  # fmt: skip
 
     def _note_own_error(self, error: Exception) -> None:

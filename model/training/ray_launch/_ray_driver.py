@@ -27,6 +27,7 @@ from ray.train.torch import TorchTrainer
 from curation.cluster.view import has_unnoticed_loss, live_nodes, pinned_to, this_node
 from curation.dataset.storage import Storage
 from curation.fetch.location import file_system
+from curation.plurals import counted
 from model.data.faults import is_passing
 from model.training._output import output_folder
 from model.training.launch import failures
@@ -234,10 +235,10 @@ class Driver:
             attempt.stop.ask(f"there is room for {possible} ranks")
 
     def _wanted(self, workers: int) -> str:
-        asked = " and ".join(f"{amount * workers:g} {name}s" for name, amount in self._each.items())
+        asked = " and ".join(_amount(amount * workers, name) for name, amount in self._each.items())
         free, there = ray.available_resources(), ray.cluster_resources()
-        state = " and ".join(f"{free.get(name, 0):g} of {there.get(name, 0):g} {name}s" for name in self._each)
-        return f"{asked} for {workers} ranks; {state} are free. `ray status` shows who has the others"
+        state = " and ".join(f"{free.get(name, 0):g} of {_amount(there.get(name, 0), name)}" for name in self._each)
+        return f"{asked} for {counted(workers, 'rank')}; {state} are free. `ray status` shows who has the others"
 
     def _after_failure(self, attempt: _RayAttempt, ray_said: str) -> None:
         """Return when it is time for the next attempt, or raise why there is none."""
@@ -342,3 +343,8 @@ def _ray_log() -> Iterator[io.StringIO]:
     finally:
         for logger, handlers in zip(loggers, before, strict=True):
             logger.handlers = handlers
+
+
+def _amount(number: float, resource: str) -> str:
+    """Ray's resources may be fractions."""
+    return counted(1, resource) if number == 1 else f"{number:g} {resource}s"

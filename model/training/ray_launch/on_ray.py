@@ -14,6 +14,7 @@ from typing import Any
 
 from curation.cluster.connection import ClusterError, cluster, is_running_here, local_cpus
 from curation.cluster.nodes import RayNode
+from curation.plurals import counted
 from model.training._output import output_folder, read_file
 from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.run_file.config import TrainConfig
@@ -113,11 +114,11 @@ def _hangup_ignored() -> Iterator[None]:
 def _enough_gpus(present: int, workers: int, most: int = 0) -> bool:
     """`most`: how many GPUs the autoscaler may start."""
     if present < workers <= most:
-        log.warning("the cluster has %d GPUs; waiting for its autoscaler to provide %d", present, workers)
+        log.warning("the cluster has %s; waiting for its autoscaler to provide %d", counted(present, "GPU"), workers)
     elif 0 < (available := max(present, most)) < workers:
         log.warning(
-            "training on CPUs: %d workers, but the cluster has %d GPUs. Pass --workers %d, or --gpus to wait for more",
-            workers, available, available,
+            "training on CPUs: %d workers, but the cluster has %s. Pass --workers %d, or --gpus to wait for more",
+            workers, counted(available, "GPU"), available,
         )  # fmt: skip
     elif not available:
         log.warning("training on CPUs, as the cluster has no GPU. If its autoscaler can start some, pass --gpus")

@@ -8,6 +8,7 @@ import shlex
 import time
 from typing import NamedTuple
 
+from curation.plurals import counted
 from model.data.dataset import ClipDataset
 from model.data.transfer import Preparation
 from model.training.run_file.config import StageConfig
@@ -43,7 +44,7 @@ def cores_line(layout: Layout, cost: SampleCost) -> str:
     has = max(1, min(layout.workers, layout.planner.hardware.cores - 1))
     line = (
         f"a GPU takes up to {rate:.3g} samples a second and a core here decodes {1 / cost.cpu_s:.3g}, "
-        f"so it needs {needed} cores for decoding, and has {has}"
+        f"so it needs {counted(needed, 'core')} for decoding, and has {has}"
     )
     if needed <= has:
         return line

@@ -21,6 +21,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from curation.data_files import naming_odd_spaces, read_yaml
 from curation.dataset.as_written import fault, fitted, shown
+from curation.plurals import counted
 from model.data.shards import CAPTION_COLUMNS
 from model.data.subset import DECISION_FILE
 from model.training.run_file._sizes import impossible_size
@@ -340,7 +341,7 @@ def check_ranks(config: TrainConfig, stage: StageConfig, world: int) -> None:
     """Refuse a number of ranks that the replicas do not divide into. Raises ConfigError."""
     replicate = compute_of(config.compute, stage).replicate
     if world % replicate:
-        raise ConfigError(f"compute.replicate: {replicate} copies of the model do not divide {world} ranks")
+        raise ConfigError(f"compute.replicate: {replicate} copies of the model do not divide {counted(world, 'rank')}")
 
 
 def render(config: TrainConfig) -> str:

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from curation.plurals import agreeing, counted
 from model.conditioning.motion import DEFAULT, UNSCORED_BUCKET, MotionBuckets
 from model.data._splits import held_out_folders
 from model.data.buckets import Bucket, sizes
@@ -27,7 +28,7 @@ from model.training.run_file.config import DataConfig, StageConfig, data_of
 from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, OpenSet, StageShards
 
 _MIX_CYCLE = 100  # steps in which every shape gets its turns, so that the weights of a mix are met to a percent
-_STALE = "are stale latents"
+_STALE = "have stale latents"
 ACCURATE_COLORS = "data.accurate_colors"
 """A setting of checkpoints. A stage that 0.9 or an earlier version began has none, and keeps its darker frames."""
 
@@ -280,13 +281,15 @@ def _crop_warning(chosen: list[_Chosen], stage: StageConfig) -> list[str]:
         return []
     least = min(each.selection.cropped.least_kept for each in chosen)
     way_out = "" if stage.aspect_buckets else "; `aspect_buckets: true` gives them shapes of their own"
-    return [f"{count} clips have another aspect ratio, and are cropped to as little as {least:.0%}{way_out}"]
+    clips, have, are = counted(count, "clip"), agreeing(count, "have"), agreeing(count, "are")
+    return [f"{clips} {have} another aspect ratio, and {are} cropped to as little as {least:.0%}{way_out}"]
 
 
 def _latents_warning(chosen: list[_Chosen]) -> list[str]:
     way_out = "`clipmill train precompute` updates them"
     if stale := sum(each.selection.dropped.get(_STALE, 0) for each in chosen):
-        return [f"the latents of {stale} clips are stale, so the changed clips are trained on instead; {way_out}"]
+        clips = counted(stale, "clip")
+        return [f"the latents of {clips} are stale, so the changed clips are trained on instead; {way_out}"]
     if any(each.has_unchecked_latents for each in chosen):
         return [f"latents from before 0.7 are preferred to their clips, and may be stale; {way_out}"]
     return []

@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 
+from curation.plurals import in_agreement
 from model.data._splits import held_out_folders
 from model.data.origins import removed_clips
 from model.data.overlap import of_held_out_videos, on_validation_side
@@ -113,7 +114,7 @@ class StageShards:
         if now["data"] != then.get("data", now["data"]) and self._lost_only_removed(then["data"], folder):
             log.warning(
                 "%s: `clipmill remove` has taken clips out of its shards (%s then, %s now); continuing without them",
-                folder.name, then["data"].partition(",")[0], now["data"].partition(",")[0],
+                folder.name, *(in_agreement(each["data"].partition(",")[0]) for each in (then, now)),
             )  # fmt: skip
             return {"data.mix": now["data.mix"]}
         return now

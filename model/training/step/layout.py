@@ -20,6 +20,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
 
+from curation.plurals import counted
 from model.training.run_file.config import ComputeConfig, StageConfig, TrainConfig, auto_keys, compute_of, data_of
 from model.training.step.costs import MemoryEstimate, StageCosts
 from model.training.step.hardware import Hardware
@@ -111,7 +112,7 @@ class Layout:
         shards = self.planner.hardware.ranks // compute.replicate
         parts = [f"micro_batch {compute.micro_batch} x {self.micro_steps}"]
         if self.planner.hardware.ranks > 1:
-            parts.append(f"replicate {compute.replicate} x {shards} shards")
+            parts.append(f"replicate {compute.replicate} x {counted(shards, 'shard')}")
         if shards > 1:
             parts.append(f"reshard_after_forward {str(compute.reshard_after_forward).lower()}")
             parts.append(f"defer_reduce {str(compute.defer_reduce).lower()}")

@@ -18,6 +18,7 @@ from torch.distributed.device_mesh import DeviceMesh
 from torch.distributed.fsdp import FSDPModule, MixedPrecisionPolicy, fully_shard
 from torch.utils.checkpoint import CheckpointPolicy, checkpoint, create_selective_checkpoint_contexts
 
+from curation.plurals import counted
 from model.training._groups import shared_mesh
 from model.training.run_file.config import ComputeConfig
 from model.training.step.ordered_reduce import OrderedReduceScatter
@@ -103,7 +104,8 @@ def device_mesh(compute: ComputeConfig, world: int, device: torch.device) -> Dev
         ValueError: the ranks do not divide into the replicas.
     """
     if world % compute.replicate:
-        raise ValueError(f"compute.replicate: {compute.replicate} copies of the model do not divide {world} ranks")
+        ranks = counted(world, "rank")
+        raise ValueError(f"compute.replicate: {compute.replicate} copies of the model do not divide {ranks}")
     if compute.replicate == 1:
         return shared_mesh(device.type, (world,), ("shard",))
     shape = (compute.replicate, world // compute.replicate)

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import torch
 
+from curation.plurals import agreeing, counted
 from model.training.reports.feeding import ways_to_feed
 from model.training.step.hardware import Hardware
 from model.training.step.layout import ASSUMED_MFU, LEAST_MICRO_STEP_S, Layout
@@ -114,7 +115,7 @@ def report_lines(report: dict[str, Any]) -> list[str]:
             f"{stage['name']}: {step_s:.3g} s a step: {parts}",
             f"  layout: {stage['layout']}",
             f"  MFU {mfu}, {stage['memory_gib']:.1f} GiB, a checkpoint takes {stage['checkpoint_s']:.3g} s",
-            f"  {stage['steps']:,} steps take {_duration(stage['days'])}",
+            f"  {counted(stage['steps'], 'step')} {agreeing(stage['steps'], 'take')} {_duration(stage['days'])}",
             f"  bottleneck: {stage['bottleneck']}. {stage['advice']}",
         ]
         if stage.get("compiled_gradients"):

@@ -30,6 +30,7 @@ from curation.clips.mask import MASK
 from curation.dataset import shard_summary
 from curation.dataset.copies import LATENTS_NOTE, clips_in_latents, note_copy
 from curation.dataset.storage import Storage
+from curation.plurals import agreeing, counted
 from model.data.dataset import ClipDataset
 from model.data.latents import Autoencoder, autoencoder_hash, latent_mask, pack_latents, posterior
 from model.data.origins import datasets_of, latents_note
@@ -137,7 +138,8 @@ def precompute(config: TrainConfig, stage_name: str | None, output: str, *, rank
     cache.update(folder / "validation", of_clips, fixed_reader(data.dataset), "held out")
     counts = cache.counts
     return (
-        f"{counts['encoded']} clips encoded into {folder}, {counts['reused']} were there already "
+        f"{counted(counts['encoded'], 'clip')} encoded into {folder}, "
+        f"{counts['reused']} {agreeing(counts['reused'], 'were')} there already "
         f"({counts['renewed']} with another caption or json), {counts['deleted']} deleted, "
         f"{counts['failed']} could not be read"
     )

@@ -17,6 +17,7 @@ import yaml
 from curation.data_files import read_yaml
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.plurals import counted
 from model.data.buckets import sizes
 from model.data.selection import fits, select
 from model.data.shards import DataError
@@ -273,7 +274,8 @@ def _fitted(
         table, wanted_of(stage, motion=motion), sizes=sizes(stage.height, stage.width, multiple, by_aspect=False)
     )
     if usable.cropped.clips > (1 - _ENOUGH) * len(usable):
-        why = f"{usable.cropped.clips} clips would be cropped to as little as {usable.cropped.least_kept:.0%}"
+        clips = counted(usable.cropped.clips, "clip")
+        why = f"{clips} would be cropped to as little as {usable.cropped.least_kept:.0%}"
         change(why, aspect_buckets=True)
     return changes
 

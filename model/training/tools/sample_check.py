@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import numpy as np
 
 from curation.machine import cpu_count
+from curation.plurals import counted
 from model.data.dataset import MAX_REPLACEMENTS, ClipDataset, Source
 from model.data.decode import CannotRead, check_clip
 from model.data.order import EpochOrder, MixedOrder
@@ -60,14 +61,15 @@ class SampleCheck:
         named = "; ".join(itertools.islice(dict.fromkeys(bad.values()), _NAMED))
         if bad and data_of(self._config.data, stage).bad_sample == "stop":
             raise DataError(
-                f"{len(bad)} samples cannot be read: {named}. `data.bad_sample: replace` trains without them"
+                f"{counted(len(bad), 'sample')} cannot be read: {named}. `data.bad_sample: replace` trains without them"
             )
         for step, place in itertools.product(
             range(stage.steps if bad and self.checked == total else 0), range(stage.global_batch)
         ):
             tried = itertools.islice(dataset.candidates(step, place), 1 + MAX_REPLACEMENTS)
             if all((id(source), number) in bad for source, number in tried):
-                raise DataError(f"{len(bad)} of {total} samples cannot be read, too many to replace: {named}")
+                samples = counted(total, "sample")
+                raise DataError(f"{len(bad)} of {samples} cannot be read, too many to replace: {named}")
         if saving.validate_every:
             clips = clips_to_sample(self._config.data, stage, data)
             for rank in range(self._ranks):

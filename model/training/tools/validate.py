@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import torch
 
 from curation.machine import cpu_count
+from curation.plurals import agreeing, counted
 from model.data.shards import DataError
 from model.network._device import available_memory, default_device
 from model.training.family import Family, starting_point
@@ -65,8 +66,9 @@ def validate(
         samples = sum(map(len, data.dataset.plan.orders))
         epochs = stage.steps * stage.global_batch / max(1, samples)
         parameters = sum(p.numel() for p in model.network.parameters())
+        steps = f"{counted(stage.steps, 'step')} of {stage.global_batch} {agreeing(stage.steps, 'are')}"
         yield (
-            f"{stage.name}: {data.summary}; {stage.steps} steps of {stage.global_batch} are {epochs:.1f} epochs; "
+            f"{stage.name}: {data.summary}; {steps} {epochs:.1f} epochs; "
             f"{parameters / 1e6:,.1f} M parameters; about {layout.memory} per rank of {free / 2**30:.1f} GiB"
         )
         notes = [f"layout: {layout}", data.advice, *data.warnings]
@@ -81,11 +83,11 @@ def validate(
             )
         if cut := len(sample_check.cut_captions):
             notes.append(
-                f"{cut} clips have a caption of more than {tokens} tokens, whose end the model does not read; "
-                "`clipmill train preview` shows where it is cut"
+                f"{counted(cut, 'clip')} {agreeing(cut, 'have')} a caption of more than {tokens} tokens, whose end "
+                "the model does not read; `clipmill train preview` shows where it is cut"
             )
         if replaced:
-            notes.append(f"{replaced} samples cannot be read, and will be replaced")
+            notes.append(f"{counted(replaced, 'sample')} cannot be read, and will be replaced")
         if config.saving.held_out_interval:
             notes.append(f"held out: {data.held_out}" if data.held_out else NO_HELD_OUT_LOSS)
         yield from (f"{stage.name}: {note}" for note in notes if note)

@@ -7,6 +7,7 @@ from typing import Any, TypeGuard
 
 from curation.dataset.numbers import is_large_integer
 from curation.dataset.schema import BY_HAND
+from curation.plurals import counted
 
 _NAMED = 8
 _OVER_FRAMES: dict[str, Callable[[list[float]], float]] = {"low": min, "high": max, "mean": fmean}
@@ -128,11 +129,6 @@ def rule_words(rule: dict[str, Any]) -> str:
     if "drop" in rule:
         parts.append(f"{clip_count(len(rule['drop']))} dropped")
     return (", ".join(parts) or "no bound") + where
-
-
-def counted(number: int, noun: str) -> str:
-    """'1 video', '2 videos'."""
-    return f"{count(number)} {noun}{'s' if number != 1 else ''}"
 
 
 def clip_count(number: int) -> str:

@@ -14,7 +14,7 @@ def test_many_are_those_of_single_runs_and_those_that_are_there_are_kept(work, t
     (tmp_path / "p.csv").write_text('name,prompt,seed\none,a dog,\nTwo words,"a cat, asleep",40\nthree,a dog,\n')
     model, out = work / "text-to-video", tmp_path / "out"
     monkeypatch.setenv("WORLD_SIZE", "2")
-    for rank, said in (("0", "2 videos sampled, 0 were there"), ("1", "1 videos sampled, 0 were there")):
+    for rank, said in (("0", "2 videos sampled, 0 were there"), ("1", "1 video sampled, 0 were there")):
         monkeypatch.setenv("RANK", rank)
         assert said in succeed("many", tmp_path / "p.csv", "--model", model, *QUICK, "-o", out).output
     monkeypatch.undo()
@@ -37,7 +37,7 @@ def test_many_are_those_of_single_runs_and_those_that_are_there_are_kept(work, t
     before = (out / "one.mp4").stat().st_mtime_ns
     (out / "three.mp4").unlink()
     assert (
-        "1 videos sampled, 2 were there"
+        "1 video sampled, 2 were there"
         in succeed("many", tmp_path / "p.csv", "--model", model, *QUICK, "-o", out).output
     )
     assert (out / "one.mp4").stat().st_mtime_ns == before
@@ -58,11 +58,11 @@ def test_an_image_that_cannot_be_read_costs_its_own_row(work, tmp_path):
     (tmp_path / "broken.png").write_text("no picture")
     shutil.copy(work / "a.png", tmp_path / "a.png")
     arguments = ["many", tmp_path / "i.csv", "--model", work / "image-to-video", *QUICK, "-o", tmp_path / "out"]
-    for done in (0, 1):
+    for said in ("1 video sampled, 0 were", "0 videos sampled, 1 was"):
         found = run(*arguments)
         assert found.exit_code == 1
         assert f"left out: {tmp_path / 'broken.png'}" in found.output
-        assert f"{1 - done} videos sampled, {done} were there already\nError: 1 images cannot be read" in found.output
+        assert f"{said} there already\nError: 1 image cannot be read" in found.output
     assert [path.name for path in (tmp_path / "out").iterdir()] == ["whole.mp4"]
 
 

@@ -183,5 +183,5 @@ def test_open_clip_towers_survive_the_directory(tmp_path, tower):
     broken = json.loads((tmp_path / "open_clip_config.json").read_text())
     broken["model_cfg"][{"image": "vision_cfg", "text": "text_cfg"}[tower]]["layers"] = 5
     (tmp_path / "open_clip_config.json").write_text(json.dumps(broken))
-    with pytest.raises(EncoderError, match="keys missing"):
+    with pytest.raises(EncoderError, match=r"keys? missing"):
         load_tower(tmp_path, tower, torch.float32)

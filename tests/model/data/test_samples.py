@@ -107,7 +107,7 @@ def test_clips_that_are_too_short_fall_out_with_a_count(one: Path) -> None:
     table = SampleTable.open([str(one.parent)])
     chosen = select(table, Wanted(8, (3, 30)))
     assert len(chosen.samples) == 3
-    assert "1 are too short for the frames asked" in str(chosen)
+    assert "1 is too short for the frames asked" in str(chosen)
     with pytest.raises(DataError, match=r"longest clip has 14 frames.*fewer frames"):
         select(table, Wanted(40, (3, 30)))
 
@@ -117,11 +117,11 @@ def test_missing_captions_and_labels_say_what_to_do(tmp_path: Path) -> None:
     bare = {k: v for k, v in meta.items() if not k.startswith("caption")}
     write_shard(tmp_path / "0.tar", [(key, media, bare, "")])
     table = SampleTable.open([str(tmp_path)])
-    with pytest.raises(DataError, match=r"1 have no caption.*turn captioning on"):
+    with pytest.raises(DataError, match=r"1 has no caption.*turn captioning on"):
         select(table, Wanted(4, (3, 30), caption=True))
-    with pytest.raises(DataError, match="1 are not labelled zooming"):
+    with pytest.raises(DataError, match="1 is not labelled zooming"):
         select(table, Wanted(4, (3, 30), camera=("zooming",)))
-    with pytest.raises(DataError, match="1 have no elevation_deg"):
+    with pytest.raises(DataError, match="1 has no elevation_deg"):
         select(table, Wanted(4, (3, 30), elevation=True))
 
 

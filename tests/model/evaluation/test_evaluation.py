@@ -139,7 +139,7 @@ def test_a_set_is_far_from_noise_and_what_makes_the_number_doubtful_is_said(tmp_
     [
         ("nothing", "nothing: no such file or folder"),
         ("empty", "empty: no videos there (.mp4"),
-        ("single", "single: 1 usable videos; a distribution needs 2"),
+        ("single", "single: 1 usable video; a distribution needs 2"),
         ("broken", "broken: 0 usable videos; a distribution needs 2: "),
     ],
 )
@@ -188,8 +188,7 @@ def test_likeness_pairs_videos_by_name(tmp_path: Path) -> None:
     assert "1.mp4: 10 frames of 64x64 cannot be compared with 10 frames of 64x48" in said
     (sampled / "other.mp4").write_bytes((references / "2.mp4").read_bytes())
     assert (
-        f"other.mp4: {references} has no video of that name (1 have none)"
-        in run("likeness", references, sampled).output
+        f"other.mp4: {references} has no video of that name (1 has none)" in run("likeness", references, sampled).output
     )
 
 

@@ -173,7 +173,7 @@ def test_a_full_disk_leaves_no_part_of_a_line(study: Study) -> None:
         (["one={ours}", "two={opencv}"], "z.mp4: browsers play h264, vp8, vp9, av1, not mpeg4; convert it first"),
         (["one={ours}", "two={tar}"], "z.tar: not a whole tar file"),
         (["one={ours}", "two={theirs}", "--prompts", "{cut}"], "cut.csv, line 2: 3 cells for 2 columns"),
-        (["one={ours}", "two={theirs}", "--prompts", "{bare}"], "bare.csv: has no prompt for a (1 are missing)"),
+        (["one={ours}", "two={theirs}", "--prompts", "{bare}"], "bare.csv: has no prompt for a (1 is missing)"),
         (["one={ours}", "two={gifs}"], "a.gif: browsers play .mp4 and .webm"),
         (["one={ours}", "two={theirs}", "--prompts", "{short}"], "short.csv: has no prompt for b (2 are missing)"),
         (["one={ours}", "two={theirs}", "--prompts", "{ours}/a.mp4"], "a.mp4: not a readable list"),

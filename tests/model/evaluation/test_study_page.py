@@ -65,7 +65,7 @@ def test_a_rater_votes_with_the_mouse_and_with_the_keyboard(study: Study, addres
     assert score(study, read_votes(study)).inattentive == []
     result = json.loads(run("score", study.folder, "--json").stdout)
     assert sum(each["wins"] for each in result["ratings"]["quality"].values()) == 7
-    assert "0 of 7 tasks are done, by 1 raters" in run("score", study.folder).output
+    assert "0 of 7 tasks are done, by 1 rater" in run("score", study.folder).output
 
 
 def test_nobody_votes_before_both_videos_have_come(address: str, page: Page) -> None:

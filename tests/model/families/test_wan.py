@@ -12,8 +12,10 @@ import pytest
 import torch
 from click.testing import CliRunner
 from safetensors.torch import load_file, save_file
+from torch._dynamo.utils import counters
 
 from curation.weights.unfilled import Unfilled
+from model.commands.evaluate import evaluate
 from model.commands.for_service import answer
 from model.commands.sample import sample as sample_command
 from model.data.randomness import Streams
@@ -35,6 +37,7 @@ from model.training.tools.precompute import precompute
 from model.training.tools.preview import preview
 from model.training.tools.validate import validate
 from tests.model.families.tiny_wan import wan_run
+from tests.model.training.test_training_unattended import train_with_faults
 from tests.model.training.training_configs import written
 from tests.model.training.training_runs import finish, same_bits, signal_when, start
 from tests.model.training.training_shards import clip, write_shard
@@ -137,7 +140,7 @@ def test_precomputed_latents_train_alike_and_only_with_their_autoencoder(tmp_pat
     write_shard(one, [clip(0, frames=5)])  # so that every epoch has the same frames
     stage = "name: a, steps: 2, crop: center"
     config = wan_run(tmp_path / "clips", one, wan, stage)
-    assert precompute(config, None, str(tmp_path / "cache")).startswith("1 clips encoded")
+    assert precompute(config, None, str(tmp_path / "cache")).startswith("1 clip encoded")
     cached = wan_run(tmp_path / "latents", tmp_path / "cache", wan, stage, validate=2)
     assert metrics(run(cached).parent) == pytest.approx(metrics(run(config).parent), rel=0.01)
     for each in (config, cached):
@@ -157,6 +160,56 @@ def test_two_ranks_that_are_killed_and_become_one_give_the_undisturbed_bits(tmp_
     resumed = run(replace(config, saving=replace(config.saving, validate_every=0)))
     assert metrics(resumed.parent) == metrics(undisturbed.parent)
     assert not same_bits(load_file(resumed / DIFFUSERS_FILE), load_file(undisturbed / DIFFUSERS_FILE))
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("ranks")
+def test_a_killed_and_then_a_frozen_rank_leave_the_undisturbed_losses(tmp_path, shards, wan, monkeypatch):
+    monkeypatch.setattr("tests.model.training.training_runs.train", train_with_faults)
+    stage = "name: a, steps: 4, lora: {rank: 4}"
+    undisturbed = run(wan_run(tmp_path / "whole", shards, wan, stage))
+    config = wan_run(tmp_path / "run", shards, wan, stage)
+    path = written(tmp_path, replace(config, recovery=replace(config.recovery, hang_after_s=20)))
+    assert finish(start(path, 2, tmp_path / "killed")) == [75, -signal.SIGKILL]
+    frozen = start(path, 2, tmp_path / "frozen")
+    try:
+        assert finish(frozen[1:]) == [75]
+        assert f"pid {frozen[0].pid}) does not respond" in (tmp_path / "frozen.1.log").read_text()
+        assert finish(start(path, 1, tmp_path / "last")) == [0]
+    finally:
+        finish(frozen, timeout_s=0)
+    assert metrics(tmp_path / "run/01-a") == metrics(undisturbed.parent)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_compiled_blocks_give_the_plain_losses_and_gradients(tmp_path, shards, wan):
+    compute = "precision: bf16, exact: false, micro_batch: 1, checkpointing: full"
+    plain = run(wan_run(tmp_path / "plain", shards, wan, LORA, compute=compute)).parent
+    counters.clear()
+    compiled = run(wan_run(tmp_path / "compiled", shards, wan, LORA, compute=f"{compute}, compile: true")).parent
+    assert counters["inductor"]
+    assert not counters["graph_break"]
+    for name, tolerance in (("loss", 0.005), ("grad_norm", 0.05)):
+        print(f"{name}: {metrics(compiled, name)}, and uncompiled: {metrics(plain, name)}")
+        assert metrics(compiled, name) == pytest.approx(metrics(plain, name), rel=tolerance)
+
+
+def test_the_commands_compare_a_lora_with_its_model_and_convert_neither(tmp_path, shards, wan):
+    lora = run(wan_run(tmp_path, shards, wan, "name: a, steps: 8, lora: {rank: 4, alpha: 8}"))
+
+    def evaluated(*arguments):
+        return CliRunner().invoke(evaluate, ["loss", *map(str, arguments), "--shards", str(shards), "--clips", "2"])
+
+    found = json.loads(evaluated(tmp_path, wan, tmp_path / "01-a/checkpoints/step-00000008", "--json").stdout)
+    assert (found["frames"], found["height"], found["width"]) == (5, 32, 32)
+    _, untrained, checkpoint = found["models"]
+    assert untrained["difference"] > 0
+    assert checkpoint["difference"] == 0
+    assert "such as 5 or 9" in evaluated(tmp_path, "--frames", 6).stderr
+    for source, words in (([wan], "is a Wan model"), (["--lora", lora], "needs no conversion")):
+        command = ["convert", *map(str, source), str(tmp_path / "out.safetensors")]
+        assert words in CliRunner().invoke(sample_command, command).stderr
 
 
 @pytest.mark.skipif(not Path("/proc/self/maps").exists(), reason="needs Linux")

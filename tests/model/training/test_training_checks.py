@@ -32,7 +32,7 @@ def test_nothing_to_train_and_replicas_that_do_not_come_out_stop_a_run_before_it
         with pytest.raises(ConfigError, match=r"no parameter matches trainable 'nothing'"):
             attempt()
     config = small_run(tmp_path / "run", shards, "preset: image-to-video-320")
-    with pytest.raises(ConfigError, match=r"compute\.replicate: 3 copies of the model do not divide 1 ranks"):
+    with pytest.raises(ConfigError, match=r"compute\.replicate: 3 copies of the model do not divide 1 rank"):
         run(replace(config, compute=replace(config.compute, replicate=3)))
 
 

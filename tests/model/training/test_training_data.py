@@ -123,7 +123,7 @@ def test_a_run_resumes_without_removed_clips_but_not_after_any_other_loss(tmp_pa
         run(longer)
     folder_of(dataset / "shards/default", of_video(1), of_video(2))
     run(longer)
-    assert "has taken clips out of its shards (3 samples in 1 shards then, 2 samples in 1 shards now)" in caplog.text
+    assert "has taken clips out of its shards (3 samples in 1 shard then, 2 samples in 1 shard now)" in caplog.text
 
 
 def test_validate_says_how_much_of_a_portrait_clip_is_cropped(tmp_path):

@@ -43,7 +43,7 @@ def test_videos_of_another_tool_train_with_their_size_length_and_json_caption(tm
     model = starting_point(config, config.stages[0], None)
     data = checked_data(config, config.stages[0], model)
     sample = data.dataset[0, 0]
-    assert data.summary == "1 samples (left out: 1 are too short for the frames asked)"
+    assert data.summary == "1 sample (left out: 1 is too short for the frames asked)"
     assert (sample.caption, sample.frames.shape) == ("cars", (4, 64, 32, 3))
     assert "motion bucket 127" in data.warnings[0]
     encoded = Encoder(model, config.stages[0], data.streams, torch.device("cpu"))([sample])
@@ -61,7 +61,7 @@ def test_validate_counts_long_captions_and_the_preview_shows_the_cut(tmp_path):
     long = clip(0, caption_spatial="word " * 75 + "the end", caption_temporal="")
     fitting = clip(1, caption_spatial="word " * 75, caption_temporal="")
     config = small_run(tmp_path / "run", folder_of(tmp_path / "shards", long, fitting), "preset: video-320")
-    assert "1 clips have a caption of more than 77 tokens" in "\n".join(validate(config, memory_gib=80))
+    assert "1 clip has a caption of more than 77 tokens" in "\n".join(validate(config, memory_gib=80))
     page = preview(config, tmp_path / "page.html", samples=2).read_text()
     assert page.count("<del>") == page.count("<del>the end</del>") == 1
 
@@ -87,7 +87,7 @@ def test_a_corrected_clip_wins_over_its_latents_until_they_are_made_again(tmp_pa
     folder_of(tmp_path / "clips", of_video(0), (key, media, meta, caption))
     kinds, warnings = trained()
     assert kinds == {"clip0000": "latents", "clip0001": "mp4"}
-    assert "the latents of 1 clips are stale" in warnings
+    assert "the latents of 1 clip are stale" in warnings
     precompute(config, None, latents)
     assert trained() == ({"clip0000": "latents", "clip0001": "latents"}, "")
 

@@ -77,7 +77,7 @@ def test_clips_with_long_keys_give_latents_and_latents_none(tmp_path: Path) -> N
     key = "folder.of/" + "k" * 150
     write_shard(tmp_path / "0.tar", [(key, *clip(0, size=(32, 48))[1:])], form=tarfile.PAX_FORMAT)
     config = small_run(tmp_path / "run", tmp_path / "0.tar", f"preset: image-to-video-320, steps: 1, {FEW}")
-    assert "1 clips encoded" in precompute(config, None, str(tmp_path / "latents"))
+    assert "1 clip encoded" in precompute(config, None, str(tmp_path / "latents"))
     found = SampleTable.open([str(tmp_path / "latents")])
     assert found.table["key"].to_pylist() == [key]
     made = replace(config, data=replace(config.data, shards=(str(tmp_path / "latents"),)))
@@ -94,7 +94,7 @@ def test_a_shard_without_a_readable_clip_gives_no_shard_of_latents(tmp_path: Pat
     write_shard(tmp_path / "clips" / "1.tar", [clip(1, size=(32, 48))])
     config = small_run(tmp_path / "run", tmp_path / "clips", f"preset: image-to-video-320, steps: 1, {FEW}")
     latents = tmp_path / "latents"
-    assert "1 clips encoded" in precompute(config, None, str(latents))
+    assert "1 clip encoded" in precompute(config, None, str(latents))
     assert [path.name for path in latents.glob("*.tar*")] == ["000001.tar"]
     run(replace(config, data=replace(config.data, shards=(str(latents),))))
 
@@ -157,7 +157,7 @@ def test_repeating_precompute_encodes_only_what_changed_and_ends_as_a_new_folder
     write_shard(export / "train/0.tar", [moved])
     write_shard(export / "train/1.tar", [(*captioned[:3], "corrected"), clip(3, size=(32, 40))])
     said = precompute(config, None, str(latents))
-    assert said.startswith("1 clips encoded")
+    assert said.startswith("1 clip encoded")
     assert "3 were there already (1 with another caption or json), 1 deleted" in said
     assert holding(Dataset(tmp_path / "dataset"), {"clip0000"}) == {}
     precompute(config, None, str(tmp_path / "new"))

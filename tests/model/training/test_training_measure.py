@@ -39,7 +39,7 @@ def test_the_bottleneck_is_named_with_its_setting(slow, link_gb_s, advice):
     text = "\n".join(report_lines(Measurement(machines, Links(300, link_gb_s), [times]).report()))
     assert f"bottleneck: {slow}." in text
     assert advice in text
-    assert "150,000 steps take 3.5 days" in text
+    assert "150\u202f000 steps take 3.5 days" in text
 
 
 def measured(tmp_path, config, *options):

@@ -59,7 +59,7 @@ def test_the_recipe_names_missing_exports_and_then_fits_each_stage_to_its_clips(
     ]
     assert {stage.height for stage in stages} == {64}
     assert "video-320: frames: 8, since 100% of the clips are too short for 14" in done.stderr
-    assert "text-to-video-576: 1 samples" in done.stderr
+    assert "text-to-video-576: 1 sample" in done.stderr
     tiny = recipe(str(tmp_path), {}, tiny=True)
     config = parse_config(tiny.text)
     first, _, last = config.stages

@@ -96,12 +96,12 @@ def test_a_finished_stage_of_another_configuration_is_not_taken_for_this_one(
             replace(config, model=replace(config.model, channels=(32, 64))),
             r"channels: null then, \[32, 64\] now",
         ),
-        (replace(config, data=replace(config.data, shards=(str(other_shards),))), r'data: "4 samples.*"1 samples'),
+        (replace(config, data=replace(config.data, shards=(str(other_shards),))), r'data: "4 samples.*"1 sample'),
         (replace(config, data=replace(config.data, window_shards=1)), r"data\.window_shards: 16 then, 1 now"),
     ):
         with pytest.raises(CheckpointProblem, match=rf"01-a was written by another.*{message}"):
             run(changed)
-    with pytest.raises(CheckpointProblem, match=r"trained for 2 steps, 1 are asked"):
+    with pytest.raises(CheckpointProblem, match=r"trained for 2 steps, 1 is asked"):
         run(_config(output, shards, steps=1))
     (output / "02-b").mkdir()
     with pytest.raises(CheckpointProblem, match=r"02-b started from its result: remove"):
@@ -120,7 +120,7 @@ def test_the_same_samples_in_other_shards_are_another_order(output: Path, shards
     before, after = SampleTable.open([str(shards)]), SampleTable.open([str(packed)])
     for column in ("key", "media_crc32"):
         assert before.table[column].to_pylist() == after.table[column].to_pylist()
-    with pytest.raises(CheckpointProblem, match=r'data: "4 samples in 1 shards, .*then, "4 samples in 2 shards, .*now'):
+    with pytest.raises(CheckpointProblem, match=r'data: "4 samples in 1 shard, .*then, "4 samples in 2 shards, .*now'):
         run(_config(output, packed, steps=3))
     precompute(_config(output, shards), None, str(tmp_path / "latents"))
     assert precompute(_config(output, packed), None, str(tmp_path / "latents")).startswith("0 clips encoded")

@@ -145,7 +145,7 @@ def test_the_last_result_is_not_done_with_other_bytes_inside():
     [
         ({"p_mean": 0.2}, "p_mean: 0.0 then, 0.2 now"),
         ({"learning_rate": 1e-5}, "all of its 2 steps with other settings .learning_rate"),
-        ({"steps": 1}, "trained for 2 steps, 1 are asked"),
+        ({"steps": 1}, "trained for 2 steps, 1 is asked"),
     ],
 )
 @pytest.mark.parametrize("deleted", ["checkpoints", "model"])

@@ -214,7 +214,7 @@ def test_a_subset_has_the_clips_and_splits_of_its_own_export_and_starts_from_a_s
 def test_a_subset_is_refused_where_the_shards_would_give_other_clips(root):
     decide(str(root), {}, "more")
     decide(str(root), BEST, "best")
-    for name, words in (("more", r"lacks \d+ clips"), ("typo", "is no decision")):
+    for name, words in (("more", r"lacks \d+ clip"), ("typo", "is no decision")):
         with pytest.raises(DataError, match=words):
             subset(root, name)
     with pytest.raises(DataError, match="one export of its dataset"):

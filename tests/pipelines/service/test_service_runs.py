@@ -116,7 +116,7 @@ def test_the_commands_work_for_a_run_as_for_a_job(service: Service, monkeypatch:
         ({"changes": ["data.shards=[/secret]"]}, 403, "data.shards.0: /secret: not below"),
         ({"changes": ["data.shards=[secret]"], "folder": "/"}, 422, "/data/secret: no shard there"),
         ({"changes": ["model.start=svd-xt"]}, 422, "svd-xt is not there"),
-        ({"changes": ["compute.replicate=2"]}, 422, "do not divide 1 ranks"),
+        ({"changes": ["compute.replicate=2"]}, 422, "do not divide 1 rank"),
         ({"workers": "2:1"}, 422, "a range such as"),
         ({"workers": "1; echo"}, 422, "a range such as"),
         ({"workers": 5}, 422, "too few CPUs"),
