@@ -208,8 +208,8 @@ def likeness_command(
     units = {"psnr_db": "PSNR {:.2f} dB", "lpips": "LPIPS {:.4f}", "clip_s": "CLIP-S {:.4f}"}
     worst = min(found, key=lambda name: found[name]["psnr_db"])
     click.echo(", ".join(units[name].format(mean) for name, mean in means.items()))
-    videos = counted(len(found), "video")
-    click.echo(f"  over {videos}; the lowest PSNR is that of {worst}, {found[worst]['psnr_db']:.2f} dB")
+    measured = counted(len(found), "video")
+    click.echo(f"  over {measured}; the lowest PSNR is that of {worst}, {found[worst]['psnr_db']:.2f} dB")
 
 
 @evaluate.command("loss")

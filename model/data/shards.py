@@ -305,8 +305,8 @@ def scan_tar(url: str) -> pa.Table:
         raise ShardError(f"{url}: not a whole tar file ({error}); copy, pack or export it again") from error
     bare = [key for key, row in samples.items() if "media" not in row]
     if bare:
-        samples = f"{counted(len(bare), 'sample')} {agreeing(len(bare), 'have')}"
-        raise ShardError(f"{url}: {samples} no video, image or latents, first {bare[0]}")
+        some = f"{counted(len(bare), 'sample')} {agreeing(len(bare), 'have')}"
+        raise ShardError(f"{url}: {some} no video, image or latents, first {bare[0]}")
     if not samples:
         raise ShardError(f"{url}: an empty tar, or no member is called KEY.mp4 or the like ({', '.join(MEDIA)})")
     _opened.cache_clear()  # another file may have had the name

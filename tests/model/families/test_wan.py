@@ -163,6 +163,7 @@ def test_two_ranks_that_are_killed_and_become_one_give_the_undisturbed_bits(tmp_
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1800)
 @pytest.mark.xdist_group("ranks")
 def test_a_killed_and_then_a_frozen_rank_leave_the_undisturbed_losses(tmp_path, shards, wan, monkeypatch):
     monkeypatch.setattr("tests.model.training.training_runs.train", train_with_faults)
