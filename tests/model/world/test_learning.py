@@ -51,9 +51,9 @@ SVD = f"""
 model: {{size: mini, autoencoder: haar-1x4, text_encoder: words}}
 stages:
   - {{name: images, task: text_to_video, frames: 1, {SMALL},
-     steps: 200, global_batch: 8, learning_rate: 0.008, p_mean: 2.9, p_std: 1.0}}
+     steps: 400, global_batch: 16, learning_rate: 0.008, p_mean: 2.9, p_std: 1.0}}
   - {{name: videos, task: text_to_video, frames: 4, fps: [3, 4], {SMALL},
-     steps: 100, global_batch: 8, learning_rate: 0.006, p_mean: 2.8, p_std: 1.2}}
+     steps: 250, global_batch: 8, learning_rate: 0.006, p_mean: 2.8, p_std: 1.2}}
 """
 
 
