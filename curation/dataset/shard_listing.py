@@ -53,7 +53,7 @@ def read_listing(storage: Storage, folder: str) -> Listing:
     """Return the listing of an export or a held version; it is empty for an incomplete one. Raises VersionError."""
     for splits in (("",), SPLITS):
         try:
-            return {split: _read_index(storage, inside(folder, split, FILE)) for split in splits}
+            return {split: read_index(storage, inside(folder, split, FILE)) for split in splits}
         except (FileNotFoundError, NotADirectoryError):
             continue
     return {}
@@ -65,7 +65,8 @@ def check_format(storage: Storage, folder: str) -> None:
         read_listing(storage, folder)
 
 
-def _read_index(storage: Storage, name: str) -> dict[str, Any]:
+def read_index(storage: Storage, name: str) -> dict[str, Any]:
+    """Return one index.json. Raises FileNotFoundError, NewerFormat, or VersionError if it is damaged."""
     try:
         index = parse_record(dict, storage.read(name), storage.url(name))
         index["shardlist"] = list(index["shardlist"])

@@ -1,6 +1,5 @@
 """The validation videos of a stage, whose folder is `storage`. All functions raise OSError."""
 
-import json
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -8,6 +7,7 @@ from typing import Any, NamedTuple
 
 from curation.dataset.storage import Storage
 from curation.runs.files import SAMPLES
+from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 VIDEO_NAME = re.compile(r"step-(?P<step>\d+)-(?P<clip>[^/]*)-(?P<place>\d+)\.mp4")
 
@@ -35,8 +35,9 @@ def read_videos(storage: Storage, files: Sequence[re.Match[str]]) -> list[Video]
     found = []
     for match in files:
         about: dict[str, Any] = {}
-        with suppress(FileNotFoundError, ValueError, TypeError):
-            about = dict(json.loads(storage.read(f"{SAMPLES}/{match[0].removesuffix('.mp4')}.json")))
+        name = f"{SAMPLES}/{match[0].removesuffix('.mp4')}.json"
+        with suppress(FileNotFoundError, DamagedRecord, NewerFormat):  # it is only shown
+            about = parse_record(dict, storage.read(name), storage.url(name))
         clip = str(about.get("clip", match["clip"]))
         found.append(Video(match[0], clip, about.get("prompt"), about.get("is_beside_clip", False)))
     return found

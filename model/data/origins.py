@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from curation.dataset.copies import LATENTS_NOTE
+from curation.stored_records import DamagedRecord, parse_record
 from model.data.input_storage import InputStorage
 from model.data.shards import DataError, folder_of
 
@@ -19,11 +20,11 @@ def latents_note(folder: str) -> dict[str, Any]:
     """What `precompute` noted in a folder of latents; empty for any other folder. Raises DataError."""
     storage = InputStorage(folder)
     try:
-        return dict(json.loads(storage.read(LATENTS_NOTE)))
+        return parse_record(dict, storage.read(LATENTS_NOTE), storage.url(LATENTS_NOTE))
     except FileNotFoundError:
         return {}
-    except (ValueError, TypeError) as error:
-        raise DataError(f"{storage.url(LATENTS_NOTE)} is damaged ({error}); delete it and precompute again") from error
+    except DamagedRecord as error:
+        raise DataError(f"{error}; delete it and precompute again") from error
 
 
 def datasets_of(urls: Iterable[str]) -> list[str]:

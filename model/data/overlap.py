@@ -16,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.clips.mask import MASK
+from curation.stored_records import parse_record
 from model.data.input_storage import InputStorage
 from model.data.origins import datasets_behind
 from model.data.selection import Selection
@@ -96,8 +97,10 @@ def on_validation_side(table: SampleTable, held_out: Sequence[str]) -> np.ndarra
 
 def _fraction_of(folder: str) -> float:
     """The fraction of videos that an exported split holds out; 0 for other folders and for earlier exports."""
+    storage = InputStorage(folder)
     try:
-        return float(json.loads(InputStorage(folder).read("index.json"))["validation_fraction"])
+        index = parse_record(dict, storage.read("index.json"), storage.url("index.json"))
+        return float(index["validation_fraction"])
     except (FileNotFoundError, KeyError, TypeError, ValueError):
         return 0.0
 

@@ -96,7 +96,7 @@ def run_trial(folder: Path) -> dict[str, Any]:
     """
     done = folder / "result.json"
     if done.exists():
-        return dict(json.loads(done.read_text()))
+        return parse_record(dict, done.read_bytes(), done)
     trial = _read(folder)
     config = _recipe(trial.train)
     data = replace(config.data, shards=tuple(trial.shards), mix=(), only=trial.only, validation=())

@@ -263,12 +263,14 @@ def run(study: Study, start: Start, at_once: int, show: Callable[[Progress], Non
     return found
 
 
+def _read_result(trial: Path) -> dict[str, Any]:
+    path = trial / "result.json"
+    return parse_record(dict, path.read_bytes(), path)
+
+
 def _outcome(study: Study, comparison: Comparison) -> Outcome:
     results = {
-        subset: [
-            json.loads((study.trial(comparison, subset, seed) / "result.json").read_text())
-            for seed in range(study.asked.seeds)
-        ]
+        subset: [_read_result(study.trial(comparison, subset, seed)) for seed in range(study.asked.seeds)]
         for subset in comparison.subsets
     }
     everywhere = [name for name in SCORES if all(name in each for seeds in results.values() for each in seeds)]

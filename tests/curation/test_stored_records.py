@@ -2,19 +2,22 @@
 
 import json
 import math
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import NamedTuple
 
 import pytest
 
+from curation.dataset.copies import LATENTS_NOTE
 from curation.dataset.parts import read_parts
 from curation.dataset.storage import Storage
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
+from model.data.origins import latents_note
 from pipelines.catalog.rows.corrected_rows import read_footage
 from pipelines.dashboard.run_page.folder import RunFolder
 from pipelines.inputs.partition import hashes_secrets, read_seen
 from pipelines.job.job_filters import read_job_filters
 from pipelines.job.lowered_minimum import read_lowered
+from pipelines.job.status.live import Progress, describe, read_live
 from pipelines.report.usage import Usage, add_usage, read_usage
 
 
@@ -55,6 +58,8 @@ def test_a_newer_format_is_refused_whatever_its_keys():
         (".short-shots.json", read_lowered, {"before_s": 2, "now_s": 1}),
         ("partition.json", read_seen, {"inputs": 2, "digest": 2**64 - 1}),
         ("partition.json", lambda storage: hashes_secrets(storage.root), {}),
+        ("progress.json", read_live, asdict(describe(Progress()))),
+        (LATENTS_NOTE, lambda storage: latents_note(storage.root)["frames"], {"frames": 2}),
         ("data.json", lambda storage: RunFolder(storage.root).data(), {"exports": []}),
     ],
 )

@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.footers import checked_chunks
+from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.parts import SMALL_FILES, over_parts
 from pipelines.changes.merging._columns import NEAR_COLUMNS, scores_in
@@ -78,8 +79,8 @@ def additions(members: Sequence[Member], merged: Dataset, schema: pa.Schema) -> 
     None unless all of the former are as they were, and the latter have the columns and models of the merged dataset.
     """
     try:
-        digests = json.loads(merged.storage.read(NAME))
-    except (FileNotFoundError, ValueError):
+        digests = parse_record(dict, merged.storage.read(NAME), merged.storage.url(NAME))
+    except (FileNotFoundError, DamagedRecord):
         return None
     if schema != merged.clip_schema():
         return None

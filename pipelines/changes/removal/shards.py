@@ -18,7 +18,15 @@ import pyarrow.parquet as pq
 from curation.dataset import shard_summary
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import add_member, parquet_bytes
-from curation.dataset.shard_listing import VersionError, add_version, check_format, read_listing, totals, write_listing
+from curation.dataset.shard_listing import (
+    VersionError,
+    add_version,
+    check_format,
+    read_index,
+    read_listing,
+    totals,
+    write_listing,
+)
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from pipelines.catalog.words.formatting import clip_count
@@ -182,7 +190,13 @@ def _restore_summary(storage: Storage, folder: str, errors: int) -> None:
     name = f"{folder}/index.json"
     if not storage.exists(name + _ASIDE):
         return
-    summary, shards = json.loads(storage.read(name + _ASIDE)), []
+    try:
+        summary = read_index(storage, name + _ASIDE)
+    except VersionError:  # a damaged export must not stop a takedown
+        log.warning("warning: %s is damaged; delete its folder, and export again", storage.url(name))
+        storage.rename(name + _ASIDE, name)
+        return
+    shards = []
     for shard in summary["shardlist"]:
         if (index := _index(storage, f"{folder}/{shard['index']}")) is not None:
             now = json.loads(index.schema.metadata[b"clipmill_shard"])

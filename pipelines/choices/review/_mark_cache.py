@@ -13,6 +13,7 @@ import pyarrow as pa
 from curation.decisions.clip_ids import id_numbers
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.recurring import Template
+from curation.stored_records import parse_record
 from pipelines.catalog.dataset import Dataset
 
 FILE = "cache/marks.json"
@@ -39,9 +40,9 @@ class MarkCache:
 
 
 def read_cache(dataset: Dataset) -> MarkCache:
-    """Return an empty cache if the file is missing or damaged."""
+    """Return an empty cache if the file is missing or damaged. Raises NewerFormat."""
     try:
-        saved = json.loads(dataset.storage.read(FILE))
+        saved = parse_record(dict, dataset.storage.read(FILE), dataset.storage.url(FILE))
         templates = [
             Template(np.array(detail, np.float32), Box(*box), tuple(shape), scenes)
             for detail, box, shape, scenes in saved["templates"]

@@ -18,6 +18,7 @@ from typing import Literal, NamedTuple
 
 from curation.dataset.attempts import Revoked, with_claims
 from curation.dataset.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
 from curation.url_secrets import public
 from pipelines.report.usage import Usage, UsageLog, parse_usage
 
@@ -173,12 +174,12 @@ def describe(progress: Progress, ended: str | None = None) -> LiveJob:
 
 
 def read_live(storage: Storage) -> LiveJob | None:
-    """What the job of a dataset last said; None when no job is on its way, or its file cannot be understood."""
+    """What the job of a dataset last said; None without a job, or if its file is damaged. Raises NewerFormat."""
     try:
-        data = json.loads(storage.read(NAME))
-        said = LiveJob(**{key: data[key] for key in LiveJob.__dataclass_fields__ if key in data})
-        return replace(said, usage=parse_usage(said.usage))
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+        fields = parse_record(dict, storage.read(NAME), storage.url(NAME))
+        usage = parse_usage(fields.pop("usage", None))  # a damaged one must not hide the job
+        return replace(parse_record(LiveJob, fields, storage.url(NAME)), usage=usage)
+    except (FileNotFoundError, DamagedRecord):
         return None
 
 

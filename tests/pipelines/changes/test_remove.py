@@ -309,10 +309,11 @@ def test_the_search_index_and_damaged_shards_are_cleared(tmp_path, monkeypatch):
         row |= {"embedding": [1.0, i % 3] * 3, "embedding_model": "clip"}
 
     out = make_dataset(tmp_path / "out", clips=12, change=embed)
-    for name in ("index-lost", "truncated"):
+    for name in ("index-lost", "list-lost", "truncated"):
         decide("out", {}, name)
         export("out", name)
     (out / "shards/index-lost/000000.index.parquet").write_bytes(b"damaged")
+    (out / "shards/list-lost/index.json").write_bytes(b"damaged")
     tar = out / "shards/truncated/000000.tar"
     tar.write_bytes(tar.read_bytes()[: tar.stat().st_size // 2])
     cache = tmp_path / "cache/clipmill/search"  # as release 0.7 has left it
