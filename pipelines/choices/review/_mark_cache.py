@@ -47,7 +47,7 @@ def read_cache(dataset: Dataset) -> MarkCache:
             Template(np.array(detail, np.float32), Box(*box), tuple(shape), scenes)
             for detail, box, shape, scenes in saved["templates"]
         ]
-        examples = _decoded(saved.get("examples", saved["searched"]))
+        examples = _decoded(saved["examples" if "examples" in saved else "searched"])
         return MarkCache(_decoded(saved["searched"]), examples, templates, list(map(_decoded, saved["showing"])))
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return MarkCache()
