@@ -132,6 +132,7 @@ def test_a_phones_videos_become_a_model_that_is_prompted(served: Proxied, browse
         page.locator("[data-job='phone']").get_by_role("link", name="Results").click()
         page.get_by_role("link", name="Check the kept clips").click()
         expect(page.locator(".tile")).to_have_count(len(SCENES), timeout=PATIENCE_MS)
+        page.mouse.move(0, 0)  # the first event on a page has no movement, and a resting pointer starts no clip
         for index in range(len(SCENES)):
             page.locator(f".tile[data-index='{index}']").hover()
             wait_until_it_plays(page, f".tile[data-index='{index}'] video")
