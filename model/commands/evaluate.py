@@ -136,7 +136,7 @@ def fvd_command(
         return
     rate = f"{fps:g} fps" if fps else "every frame"
     click.echo(f"FVD {distance:.2f}")
-    click.echo(f"  {counts[0]:,} real and {counts[1]:,} sampled videos, {frames} frames ({rate}), {fit}")
+    click.echo(f"  {counts[0]:,} real and {counts[1]:,} sampled videos, {plural(frames, 'frame')} ({rate}), {fit}")
     click.echo(f"  I3D of Kinetics-400, weights {WEIGHTS.sha256[:8]}")
 
 

@@ -264,7 +264,7 @@ def init(task: str, directory: Path, tiny: bool, autoencoder: str, frames: int |
     model.save(directory)
     click.secho(RANDOM_WARNING, fg="yellow", err=True)
     click.echo(
-        f"{directory}: {task}, {model.description.frames} frames of {model.description.width} x "
+        f"{directory}: {task}, {plural(model.description.frames, 'frame')} of {model.description.width} x "
         f"{model.description.height}, {sum(p.numel() for p in model.unet.parameters()):,} parameters"
     )
 

@@ -171,7 +171,8 @@ class Run(Writer):
             free = available_memory(device, 1)
             if needed > free:
                 raise click.UsageError(
-                    f"{self.frames} frames of {width} x {height} cannot fit: at least {needed / 2**30:.1f} GiB are "
+                    f"{plural(self.frames, 'frame')} of {width} x {height} cannot fit: "
+                    f"at least {needed / 2**30:.1f} GiB are "
                     f"needed, {free / 2**30:.1f} GiB are available on {device}; give a smaller --size"
                 )
 

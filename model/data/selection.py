@@ -242,7 +242,8 @@ def _none_usable(table: SampleTable, dropped: dict[str, int], wanted: Wanted) ->
         lengths = (block.groups["length"] for _, block in table.blocks(["length"]))
         longest = max(np.nan_to_num(_numbers(values, "frames"))[codes].max(initial=0) for values, codes in lengths)
         message += (
-            f" {wanted.frames} frames at {low:g} to {high:g} fps are asked; the longest clip has "
+            f" {plural(wanted.frames, 'frame')} at {low:g} to {high:g} fps "
+            f"{agreeing(wanted.frames, 'are')} asked; the longest clip has "
             f"{plural(int(longest), 'frame')}. Ask for fewer frames, or raise the upper end of `fps`."
         )
     if dropped.get("have no caption"):

@@ -8,6 +8,7 @@ _TITLES: dict[Remedy | None, str] = {
     "embed": "Compute embeddings",
     "complete": "Add the missing scores",
     "rescore": "Update the scores",
+    "unify": "Give all clips the newer version",
     "recaption": "Replace the flawed captions",
     "caption": "Caption the kept clips",
     "transcribe": "Transcribe the kept clips",

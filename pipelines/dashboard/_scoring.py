@@ -18,9 +18,12 @@ from curation.dataset.parts import NAME as PARTS
 from curation.decisions.caption_words import uncaptioned_clips
 from curation.decisions.clip_ids import with_ids
 from curation.decisions.decide import judge
+from curation.decisions.mixed_versions import unifying_command
 from curation.decisions.statistics import corrected_clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.missing_captions import caption_command
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.words import formatting
 from pipelines.dashboard._browser import Browser
 from pipelines.job.lowered_minimum import NAME as LOWERED
@@ -28,7 +31,7 @@ from pipelines.job.status.live import read_live
 from pipelines.spec import SpecError
 from pipelines.spec.changes import Scoring, resolve
 
-Action = Literal["caption", "score", "short", "embed", "rescore", "complete", "recaption", "transcribe"]
+Action = Literal["caption", "score", "short", "embed", "rescore", "complete", "unify", "recaption", "transcribe"]
 _ACTIVITIES: dict[Action, str] = {
     "caption": "captioning",
     "score": "scoring",
@@ -36,6 +39,7 @@ _ACTIVITIES: dict[Action, str] = {
     "embed": "embedding",
     "rescore": "scoring",
     "complete": "scoring",
+    "unify": "scoring",
     "recaption": "captioning",
     "transcribe": "transcribing",
 }
@@ -46,6 +50,7 @@ _NOTES: dict[Action, str] = {
     "embed": "Every clip gets an embedding, and the other scores of the profile offline. Its models run on a CPU.",
     "rescore": "The kept clips get the scores that are missing or stale. Then write their shards again.",
     "complete": "All clips get the scores of their job that are missing or stale.",
+    "unify": "The clips with the older version of such a score are measured again. Their verdicts can change.",
     "recaption": "The kept clips with a flawed caption get a new one. Then write their shards again.",
     "transcribe": "Whisper (base, downloaded once) writes down what is said in the kept clips.",
 }
@@ -102,6 +107,8 @@ def _command(dataset: Dataset, decision: str | None, action: Action) -> list[str
         return ["clipmill", "score", str(dataset), "--set", _EMBEDDING]
     if action == "complete":
         return ["clipmill", "score", str(dataset)]
+    if action == "unify":
+        return unifying_command(whole_scores(open_catalog(dataset)), str(dataset))
     if decision is None:
         raise DatasetError("save these rules on the Decide page first")
     if action == "caption":

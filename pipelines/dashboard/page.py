@@ -110,6 +110,12 @@ def problem(error: Exception, link: str) -> str:
     return part("problem", fact, offer(remedy, link))
 
 
+def advise(message: str, link: str) -> None:
+    """Show a warning in a box, with a link in place of its command."""
+    fact, remedy = split_advice(message)
+    html(part("offered", fact, offer(remedy, link))).classes("notice")
+
+
 def notify(error: Exception, link: str) -> None:
     """Show an error for a moment. One with a link stays until it is closed."""
     fact, remedy = split_advice(error)

@@ -33,7 +33,7 @@ from pipelines.dashboard.errors_page import read_errors, show_errors
 from pipelines.dashboard.export_page.routes import export_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.live_page import LivePage
-from pipelines.dashboard.page import background, fault, frame, head, html, notice, problem
+from pipelines.dashboard.page import advise, background, fault, frame, head, html, notice, problem
 from pipelines.dashboard.proxy import PublicUrl, answer_only_at
 from pipelines.dashboard.registry import Registry, Runs, real_place
 from pipelines.dashboard.run_page.folder import datasets_of
@@ -237,7 +237,7 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
         if dataset is not None:
             await background(can_mask, dataset.parts)  # else a switch would read it while all other users wait
             for warning in mixed_version_warnings(dataset.parts, dataset.parts.measured, str(dataset.dataset)):
-                notice(f"{warning}.")
+                advise(warning, f"{base}/d/{name}")
             page = DecidePage(dataset, await asked(dataset, request), base)
             page.offer_training(registry.train_link)
             await ui.context.client.connected()

@@ -187,7 +187,7 @@ def _compare(trained: Manifest, now: Mapping[str, Any], stage: StageConfig, fold
     if retuned and trained.step == stage.steps:
         listed = "; ".join(f"{key}: {then[key]} then, {now[key]} now" for key in retuned)
         raise CheckpointProblem(
-            f"{folder} has taken all of its {stage.steps} steps with other settings ({listed}). "
+            f"{folder} has taken all of its {plural(stage.steps, 'step')} with other settings ({listed}). "
             "Restore them, raise `steps`, or choose another `output`"
         )
 

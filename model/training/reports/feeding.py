@@ -49,7 +49,7 @@ def cores_line(layout: Layout, cost: SampleCost) -> str:
     if needed <= has:
         return line
     if needed < layout.planner.hardware.cores:
-        return f"{line}. Raise `data.workers` to {needed}: a rank has {layout.planner.hardware.cores} cores"
+        return f"{line}. Raise `data.workers` to {needed}: a rank has {plural(layout.planner.hardware.cores, 'core')}"
     return f"{line}. {ways_to_feed(layout.planner.workload.stage)}"
 
 

@@ -2,7 +2,7 @@
 import { element } from "../dom.js";
 import { decisionParams } from "./links.js";
 
-export const OFFERS = { caption: "Caption the kept clips", score: "Score the corrected clips", short: "Add the short shots", embed: "Compute embeddings", rescore: "Update the scores", complete: "Add the missing scores", recaption: "Replace the flawed captions", transcribe: "Transcribe the kept clips" };
+export const OFFERS = { caption: "Caption the kept clips", score: "Score the corrected clips", short: "Add the short shots", embed: "Compute embeddings", rescore: "Update the scores", complete: "Add the missing scores", unify: "Give all clips the newer version", recaption: "Replace the flawed captions", transcribe: "Transcribe the kept clips" };
 
 export function offerLink(action) {
   const href = `${location.pathname}?${new URLSearchParams([...decisionParams(), ["offer", action]])}`;
