@@ -68,7 +68,9 @@ def test_the_search_lists_only_the_clip_with_a_missed_cut(run: Run, tmp_path: Pa
     blind = {"detector": "paper", "thresholds": [255, 255, 255]}
     with in_process():
         clipmill.curate(videos, tmp_path / "out", cuts=blind, scores={"text": "off"})
+        spec = (tmp_path / "out/job.yaml").read_text()
         printed = run("missed_cuts.py", tmp_path / "out")
+    assert (tmp_path / "out/job.yaml").read_text() == spec  # a later job could not import a script's scorer
     assert f"{videos[0].name} at 0.0 s" in printed
     assert "carphone_pristine.mp4 at" not in printed
 

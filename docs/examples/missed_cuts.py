@@ -2,23 +2,23 @@
 
     python missed_cuts.py DATASET
 
-It adds the score `one_shot`, which a rule can use like `continuity`. No verdict changes until one does.
+It changes nothing. To drop a listed clip, run `clipmill edit drop DATASET CLIP_ID`.
 """
 
 import sys
 from pathlib import Path
 
+from rich.progress import track
+
 import clipmill
 from curation.cuts.continuity import continuity_of_file
 
-
-@clipmill.scorer(better="high")
-def one_shot(data: bytes) -> float:
-    """Confidence that no transition is inside the clip."""
-    return continuity_of_file(data)
-
+LEAST_CONTINUITY = 0.7
 
 if __name__ == "__main__":
-    clips = clipmill.score(sys.argv[1], scorers=[one_shot])
-    for clip in clips.filter({"one_shot": {"max": 0.7}}):
-        print(f"{clip.one_shot:.2f}  {Path(clip.source_uri).name} at {clip.start_s:.1f} s")
+    clips, found = clipmill.open(sys.argv[1]), 0
+    for clip in track(clips, "searching", transient=True):
+        if continuity_of_file(clip.read_bytes(stored=True)) < LEAST_CONTINUITY:
+            print(f"{clip.clip_id}  {Path(clip.source_uri).name} at {clip.start_s:.1f} s")
+            found += 1
+    print(f"clips with a transition: {found} of {len(clips)}")
