@@ -4,9 +4,9 @@ from typing import Any, Literal
 
 from curation.url_secrets import without_secrets
 
-Remedy = Literal["embed", "complete", "rescore", "unify", "caption", "recaption", "transcribe", "h264"]
+Remedy = Literal["embed", "complete", "rescore", "unify", "caption", "recaption", "transcribe", "h264", "even_motion"]
 """Embed all clips; give all or the kept ones the scores that they lack, or one version of each; add captions,
-replace flawed ones, or add transcripts; write the shards as H.264."""
+replace flawed ones, or add transcripts; write the shards as H.264; interpolate frames."""
 
 
 class Advised(str):

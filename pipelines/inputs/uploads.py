@@ -6,10 +6,12 @@ from collections.abc import Iterable
 from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
 from curation.fetch.store_urls import spellings
-from pipelines.inputs._sidecars import SUFFIXES, names_beside
+from pipelines.inputs._sidecars import SUFFIXES
+from pipelines.inputs._sidecars import names_beside as names_beside
 
 FOLDER = "uploads"
-CAPTION_SUFFIXES = (*SUFFIXES, ".csv", ".tsv", ".jsonl", ".parquet", ".xlsx")
+TABLE_SUFFIXES = (".csv", ".tsv", ".jsonl", ".parquet", ".xlsx")
+CAPTION_SUFFIXES = (*SUFFIXES, *TABLE_SUFFIXES)
 """Of the sidecars and tables that a job reads beside its videos."""
 
 

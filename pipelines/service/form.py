@@ -86,9 +86,20 @@ _HERE = {
     "clips.mode": "smart encodes only a clip's ends. keyframe encodes nothing, but loses footage. exact encodes all.",
     "models.profile": "small writes captions and scores on a CPU, and large on a GPU. offline only scores. "
     "paper uses the models of Stable Video Diffusion.",
+    "input.path": "In place of one column, a template such as videos/{YoutubeID}.mp4.",
+    "input.partition": "With 3/100, the job curates only the third of a hundred parts of the videos.",
+    "cuts.detector": "cascade is the most accurate. paper is that of Stable Video Diffusion, and transnetv2 is slow. "
+    "adaptive and content are PySceneDetect's.",
+    "on_error": "Whether such a clip is dropped or kept.",
+    "resources.source_cpus": "A video worker finds the cuts of one video, and makes and scores its clips.",
     "resources.cpus": "The most CPUs for this job; empty: its fair share of the cluster",
 }
 """What a key means to the service, where that is not what it means on a command line, or needs plainer words."""
+_ABOUT_A_POOL = {
+    "cpus": "Each worker reserves so many.",
+    "gpus": "0.25 is a quarter of one, and 0 is none. With auto, the stages share the available GPUs.",
+    "actors": "A number, or a range such as [1, 4] that grows while work waits. auto follows the measured cost.",
+}
 _FOLDERS = 500
 
 
@@ -196,7 +207,7 @@ def _of(schema: Mapping[str, Any], root: Mapping[str, Any], defaults: Any, path:
             found += _of(part, root, default, here, must)
         else:
             field = _field(here, part, None if must else default, must)
-            found.append(replace(field, about=_HERE.get(here) or sentences().get(here, "")))
+            found.append(replace(field, about=_HERE.get(here) or _ABOUT_A_POOL.get(name) or sentences().get(here, "")))
     return found
 
 

@@ -18,6 +18,7 @@ from curation.fetch.store_urls import distinct
 from curation.runs.sample_files import IMAGE
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.sources import is_there
 from pipelines.inputs.uploads import FOLDER as UPLOADS
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
@@ -330,8 +331,8 @@ class Jobs(JobList):
             if uris:
                 check_inputs(spec.with_input(uris=list(uris)), self.policy)
             if uploads:
-                if not self.storage(job).exists(UPLOADS):
-                    raise JobError(409, f"nothing has been uploaded to {job} yet")
+                if not any(map(has_films_name, self.storage(job).fs.find(self.storage(job).path(UPLOADS)))):
+                    raise JobError(409, f"nothing has been uploaded to {job} yet that is a video")
                 uris = [*uris, self.storage(job).url(UPLOADS)]
             every = distinct([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
             try:

@@ -18,7 +18,7 @@ from pipelines.catalog.words import formatting
 from pipelines.errors import Refused
 from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.removed import read_removed
-from pipelines.inputs.uploads import CAPTION_SUFFIXES, FOLDER, upload_name
+from pipelines.inputs.uploads import CAPTION_SUFFIXES, FOLDER, TABLE_SUFFIXES, names_beside, upload_name
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.record import Record
 
@@ -55,9 +55,14 @@ class Uploads:
         record = self._jobs.check_takes_uploads(job)
         storage = self._jobs.storage(job)
         stored, removed, needed = stored_sizes(storage), _removed_names(storage), Needed()
+        refused = {name: _why_taken(name, size, stored.get(name), removed) for name, size in sizes.items()}
+        their_sidecars = {each for name, why in refused.items() if why for each in names_beside(name)}
+        has_namesake = any(why and name in stored for name, why in refused.items())
         for name, size in sizes.items():
-            if why := _why_unfit(name, size) or _why_taken(name, size, stored.get(name), removed):
+            if why := _why_unfit(name, size) or refused[name]:
                 needed.left_out[name] = why
+            elif name in their_sidecars or (has_namesake and name.lower().endswith(TABLE_SUFFIXES)):
+                needed.left_out[name] = "it describes a video that is left out, and would caption another one"
             elif name in stored and has_films_name(name):
                 needed.arrived.append(name)
             else:  # an edited caption can have the size that it had
@@ -167,7 +172,7 @@ def _why_unfit(name: str, size: int) -> str:
     if len(name.encode()) > _NAME_BYTES or any(len(part.encode()) > _PART_BYTES for part in parts):
         return "its name is too long; rename it"
     if not has_films_name(name) and not name.lower().endswith(CAPTION_SUFFIXES):
-        return "it is neither a video nor a file of captions; unpack an archive first"
+        return "it is neither a video nor a file of captions, and archives are not unpacked"
     return "" if size else "it is empty"
 
 

@@ -22,11 +22,11 @@ def notes(plan: ExportPlan, trainer: Trainer) -> list[str]:
                 f"for even motion at {rate} fps"
             )
         else:
-            found.append(
+            judder = (
                 f"{uneven} of {plural(sum(sizes), 'file judders', 'files judder')}, "
-                f"as their frame rate is not a multiple of {rate} fps; "
-                "--even-motion interpolates frames instead"
+                f"as their frame rate is not a multiple of {rate} fps"
             )
+            found.append(Advised(judder, "; --even-motion interpolates frames instead", "even_motion"))
     if silent := sum(len(clip.stretches) for clip in plan.clips if clip.silent):
         found.append(
             f"{silent} of {plural(sum(sizes), 'file has', 'files have')} no audio and get a silent track, "

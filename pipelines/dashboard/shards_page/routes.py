@@ -107,7 +107,8 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
             data.refresh()
             view = read_view(data, {"decision": decision})
             if view.recorded is None or not view.recorded["clips"]["kept"]:
-                raise HTTPException(409, "No clip is kept yet. Save filters that keep some on the page Decide.")
+                way_out = "Wait for the job, or save filters that keep some on the page Decide."
+                raise HTTPException(409, f"No clip is kept yet. {way_out}")
             rows = export_rows(data.dataset, data.snapshot.edits.refresh().changes)
             row = next(each for each in rows if each.name == view.saved)
             held_out, videos = proposal(data, view)

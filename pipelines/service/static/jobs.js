@@ -141,8 +141,9 @@ function openAdding(parts) {
     event.preventDefault();
     const uris = lines(adding.elements.uris.value), hasFiles = picker?.files.size > 0;
     [fields.disabled, parts.add.disabled, fault.textContent, parts.uploaded.textContent] = [true, true, "", ""];
+    const stateBefore = parts.job.state, isCancelled = () => parts.job.state === "cancelled" && stateBefore !== "cancelled";
     try {
-      if (hasFiles) parts.uploaded.textContent = await picker.send(id);
+      if (hasFiles) parts.uploaded.textContent = await picker.send(id, isCancelled);
       await ask("POST", `/api/jobs/${id}/inputs`, {uris, uploads: hasFiles || (isWaiting && !uris.length)});
       adding.remove();
       refresh();

@@ -21,12 +21,13 @@ async function* filesBelow(entry) {
   }
 }
 
-function put(job, name, file, showSent) {
+function put(job, name, file, showSent, isCancelled) {
   return new Promise((done, fail) => {
     const request = new XMLHttpRequest(); // fetch does not say how much it has sent
     request.open("PUT", `${ROOT}/api/jobs/${job}/uploads?${new URLSearchParams({name})}`);
     request.responseType = "json";
-    request.upload.onprogress = event => showSent(event.loaded);
+    request.upload.onprogress = event => isCancelled() ? request.abort() : showSent(event.loaded);
+    request.onabort = done;
     request.onerror = () => fail(new Error("the connection was lost, or the file cannot be read"));
     request.onload = () => request.status === 204 ? done() : fail(new Error(request.response?.detail ?? `the proxy answers ${request.status}`));
     request.send(file);
@@ -101,11 +102,11 @@ export class Picker {
   }
 
   // Returns what happened, in words. Throws if a file has not arrived; the next call then sends only those.
-  async send(job) {
+  async send(job, isCancelled) {
     sending++;
     try {
       const {missing, arrived, leftOut} = await this.#check(job);
-      await this.#sendAll(job, missing);
+      await this.#sendAll(job, missing, isCancelled);
       const before = arrived.length ? [`${counted(arrived.length, "video")} had arrived before.`] : [];
       const words = [`Uploaded ${counted(missing.length, "file")}.`, ...before, ...leftOutWords(leftOut)].join(" ");
       if (!missing.length && !arrived.length) throw new Error(words);
@@ -129,7 +130,7 @@ export class Picker {
     return found;
   }
 
-  async #sendAll(job, names) {
+  async #sendAll(job, names, isCancelled) {
     const total = sizeOf(names.map(name => this.files.get(name))), failed = [];
     let before = 0;
     Object.assign(this.bar, {hidden: false, max: total || 1});
@@ -139,7 +140,8 @@ export class Picker {
         this.status.textContent = `${bytes(before + sent)} of ${bytes(total)} · file ${index + 1} of ${names.length}: ${name}`;
       };
       showSent(0);
-      await put(job, name, this.files.get(name), showSent).catch(error => failed.push(`${name}: ${error.message}`));
+      await put(job, name, this.files.get(name), showSent, isCancelled).catch(error => failed.push(`${name}: ${error.message}`));
+      if (isCancelled()) throw new Error("The upload was cancelled. Press Add to send the rest.");
       before += this.files.get(name).size;
     }
     if (failed.length) throw new Error(`${counted(failed.length, "file")} of ${names.length} did not arrive (${failed[0]}). Press Add to send the rest.`);

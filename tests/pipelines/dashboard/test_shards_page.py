@@ -146,6 +146,7 @@ def test_an_export_is_behind_whatever_has_changed_in_its_decision(out):
 
 def test_shards_may_be_behind_scores_that_came_later_until_they_are_written_again(out):
     export(str(out), "default")
+    time.sleep(0.05)  # a file's time advances in ticks
     next(out.glob("clips/*.parquet")).touch()
     assert state(out) == ("maybe behind", "The clips were scored since, so captions or scores may differ.")
     export(str(out), "default")

@@ -263,6 +263,27 @@ def test_a_folder_is_uploaded_and_only_what_did_not_arrive_is_sent_again(
     assert {str(path.relative_to(stored)): path.read_bytes() for path in stored.rglob("*.*")} == files
 
 
+def test_cancel_ends_an_upload_and_queues_nothing(served: Proxied, browser: Browser, tmp_path: Path) -> None:
+    for name in ("a.mp4", "b.mp4"):
+        (tmp_path / name).write_text(name)
+    with served.logged_in(browser, "/jobs") as page:
+        held = []
+        page.route("**/uploads?name=*", lambda route: held.append(route))
+        page.get_by_text("New job").click()
+        with page.expect_file_chooser() as chooser:
+            page.get_by_role("button", name="Choose files").click()
+        chooser.value.set_files([tmp_path / "a.mp4", tmp_path / "b.mp4"])
+        page.locator("[name='output']").fill("regretted")
+        page.get_by_role("button", name="Submit").click()
+        job = page.locator("[data-job='regretted']")
+        expect(job).to_contain_text("file 1 of 2")
+        job.locator(".actions").get_by_role("button", name="Cancel").click()
+        expect(job.locator(".state")).to_have_text("cancelled")
+        held[0].continue_()
+        expect(job).to_contain_text("The upload was cancelled")
+        assert (len(held), job.locator(".state").inner_text()) == (1, "cancelled")
+
+
 def test_a_folder_is_dropped_on_a_dataset(served: Proxied, browser: Browser, folder: Path, tmp_path: Path) -> None:
     names = {f"{number}.mp4" for number in range(3)}
     (tmp_path / "day/late").mkdir(parents=True)

@@ -94,6 +94,15 @@ def test_a_takedown_deletes_no_video_outside_the_uploads(service: Service) -> No
     assert own.exists()
 
 
+def test_the_captions_of_a_refused_video_replace_no_others(service: Service) -> None:
+    begin(service)
+    assert put(service, "a.txt", b"a cat").status_code == 204
+    refused(service.http.post("/api/jobs/phone/inputs", json={"uploads": True}), 409, "that is a video")
+    assert put(service, "a.mp4", RED).status_code == 204
+    needed = check(service, {"a.mp4": 7, "a.txt": 5, "metadata.csv": 9, "b.mp4": 7, "b.txt": 5}).json()
+    assert needed["missing"] == ["b.mp4", "b.txt"]
+
+
 def test_only_missing_videos_are_asked_for_and_none_is_replaced(service: Service) -> None:
     folder = begin(service)
     refused(service.http.post("/api/jobs/phone/inputs", json={"uploads": True}), 409, "nothing has been uploaded")
