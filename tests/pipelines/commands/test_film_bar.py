@@ -74,7 +74,7 @@ def watched(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch)
 def test_cuts_show_a_bar_beside_what_is_printed(watched: Watched, short: Path, number: int) -> None:
     printed, shown = watched("cuts", "--json", *[short] * number)
     assert len([json.loads(line) for line in printed.splitlines()]) == number
-    assert f"0/{number} films" in shown
+    assert f"0/{number} film" in shown
     assert "%" in shown
 
 
@@ -82,5 +82,5 @@ def test_clips_show_a_bar_beside_what_is_printed(watched: Watched, short: Path, 
     printed, shown = watched("clip", short, "-o", tmp_path)
     assert "lost: too short" in printed
     assert "films" not in printed
-    assert "1/1 films" in shown
+    assert "1/1 film " in shown
     assert "100%" in shown
