@@ -58,8 +58,8 @@ def test_a_stopped_job_has_told_its_usage_and_how_to_resume(tmp_path, monkeypatc
     assert live.usage == usage
     assert live.usage.lines()[2].split() == ["captions", "2", "2", "100", "%", "75", "%", "5"]
     assert again() == "clipmill resume corpus"
-    assert again() in live.how_to_resume
-    assert "resume`" not in replace(live, service_job=None).how_to_resume
+    assert live.how_to_resume == "Resume it on the page Jobs."
+    assert "page Jobs" not in replace(live, service_job=None).how_to_resume
 
 
 def test_statistics_show_an_unfinished_jobs_filters_and_the_report_keeps_the_gpu_hours(tmp_path, monkeypatch):
