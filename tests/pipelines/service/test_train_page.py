@@ -19,7 +19,7 @@ from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.nginx import Proxied, behind_nginx
 from tests.pipelines.service.stepped_service import Service, exported_job
 from tests.pipelines.service.test_only_a_browser import SCREENSHOTS, Looks
-from tests.pipelines.service.test_samples import png
+from tests.pipelines.service.test_service_samples import png
 from tests.synthetic import mp4
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
