@@ -14,6 +14,7 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Any
 
+import fsspec.config
 import pytest
 from playwright.sync_api import Browser
 
@@ -78,6 +79,14 @@ def _log_as_before() -> Iterator[None]:
     before = logger.handlers[:], logger.level, logger.propagate
     yield
     logger.handlers[:], logger.level, logger.propagate = before[0], before[1], before[2]
+
+
+@pytest.fixture(autouse=True)
+def _no_guard_on_http() -> Iterator[None]:
+    """A job under an input policy keeps its whole process from the web servers that later tests run on loopback."""
+    yield
+    for scheme in ("http", "https"):
+        fsspec.config.conf.get(scheme, {}).pop("get_client", None)
 
 
 def pytest_configure() -> None:

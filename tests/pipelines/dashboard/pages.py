@@ -4,7 +4,6 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -20,6 +19,8 @@ import duckdb
 import uvicorn
 from fastapi import FastAPI
 from playwright.sync_api import Page, Route, expect
+
+from tests.pipelines.service.service_rig import free_port
 
 RULES: dict[str, Any] = {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.07}}
 ATTACK = "<img src=x onerror=\"document.title='owned'\">"
@@ -169,10 +170,3 @@ def fetch(address: str, **headers: str) -> tuple[int, dict[str, str], bytes]:
             return answer.status, dict(answer.headers), answer.read()
     except urllib.error.HTTPError as error:
         return error.code, dict(error.headers), error.read()
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port

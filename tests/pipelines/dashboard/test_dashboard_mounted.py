@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import BrowserContext, expect
 
-from tests.pipelines.dashboard.pages import fetch, free_port, kept_by_duckdb
+from tests.pipelines.dashboard.pages import fetch, kept_by_duckdb
+from tests.pipelines.service.service_rig import free_port
 
 SERVICE = """
 import sys

@@ -83,7 +83,6 @@ def serving(folder: Path, handler: type = Plain, host: str = "127.0.0.1") -> Ite
 @pytest.fixture
 def policy(monkeypatch: pytest.MonkeyPatch) -> Any:
     """Call it to give this process a service's policy."""
-    monkeypatch.setattr("fsspec.config.conf", {})
     return lambda *roots, **more: monkeypatch.setenv(VARIABLE, InputPolicy.of(list(map(str, roots)), **more).dumps())
 
 

@@ -98,7 +98,6 @@ def test_links_to_folders_are_followed_and_end(folder: Path, tmp_path: Path, mon
     (folder / "another").symlink_to(disk / "deep")
     (folder / "itself").symlink_to(folder)
     assert [source.uri for source in found(str(folder))] == sorted([*before, f"{folder}/a link/deep/far.mp4"])
-    monkeypatch.setattr("fsspec.config.conf", {})  # a policy bars http from this machine for the whole process
     monkeypatch.setenv(VARIABLE, InputPolicy.of([str(folder)]).dumps())
     refused = {f"{folder}/{name}" for name in ("a link", "another")}
     assert {source.uri for source in found(str(folder))} == {*before, *refused}  # rows that will say why
