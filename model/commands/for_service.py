@@ -7,9 +7,10 @@ import json
 import math
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
 from glob import has_magic
+from pathlib import Path
 from typing import Any
 
 from curation.cluster.nodes import RayNode
@@ -18,9 +19,10 @@ from curation.dataset.versions import Versions
 from curation.fetch.allowed_weights import check_weight_files
 from curation.fetch.braces import expand_braces
 from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy
+from model.data.buckets import Bucket
 from model.data.shards import DataError, find_shards, folder_of
 from model.errors import ModelDirectoryError
-from model.training.run_file.config import TrainConfig
+from model.training.run_file.config import StageConfig, TrainConfig, compute_of
 from model.training.run_file.config_file import ConfigError, check, check_ranks, parse_config, render
 from model.training.run_file.untrusted import BUILT_IN, NotAllowed, confined
 
@@ -120,7 +122,6 @@ def _describe_data(config: TrainConfig, ranks: int | None) -> tuple[list[str], l
     Raises:
         ConfigError: a stage has no clips.
     """
-    from model.commands._memory_estimate import least_memory
     from model.training.family import family_class
     from model.training.stage_data.run_data import RunData
     from model.training.stage_data.samples import stage_data
@@ -154,11 +155,21 @@ def _describe_data(config: TrainConfig, ranks: int | None) -> tuple[list[str], l
                 "global_batch": stage.global_batch,
                 "learning_rate": stage.learning_rate,
                 "lacks_captions": stage.task == "text_to_video" and stage.uncaptioned == "train",
-                "memory_bytes": least_memory(config, stage, data.buckets, ranks) if ranks else None,
+                "memory_bytes": _least_memory(config, stage, data.buckets, ranks) if ranks else None,
                 "warnings": data.warnings,
             }
         )
     return lines if held_out else [*lines, _NOTHING_HELD_OUT], stages
+
+
+def _least_memory(config: TrainConfig, stage: StageConfig, buckets: Sequence[Bucket], ranks: int) -> int | None:
+    """Return the bytes of one rank with micro-batches of one, or None unless the run starts from a whole model."""
+    from model.training.family import family_class
+
+    if config.model.autoencoder != "from start":
+        return None
+    costs = family_class(config.model.family).costs_of_folder(Path(config.model.start), stage, buckets)
+    return None if costs is None else int(costs.memory(compute_of(config.compute, stage), ranks).total)
 
 
 def _fine_tune(dataset: str, export: str, hold: str, start: str, roots: list[str], **choices: Any) -> dict[str, Any]:

@@ -31,10 +31,10 @@ def _write_pair(folder: Path, order: SampleOrder) -> None:
     from model.api import sample
     from model.errors import SamplingError
     from model.network._device import default_device
-    from model.training.checkpoints.results import MODEL
     from model.training.run import stage_folder
     from model.training.run_file.config_file import load_config
     from model.training.run_file.untrusted import check_model_files
+    from model.training.tools.trained_models import starting_model
 
     config = load_config(f"{order.output}/config.yaml")
     check_model_files(config)
@@ -50,10 +50,7 @@ def _write_pair(folder: Path, order: SampleOrder) -> None:
     )
     sample_of(str(stage_folder(config, order.stage)), output=folder / TRAINED)
 
-    start = config.model.start
-    for number, earlier in enumerate(config.stages[: order.stage - 1], start=1):
-        if earlier.lora is None:
-            start = str(stage_folder(config, number) / MODEL)
+    start = starting_model(config, order.stage)
     if start == "random":
         (folder / NO_START).write_text("This stage began with random weights.")
         return

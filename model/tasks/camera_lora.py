@@ -26,6 +26,11 @@ from model.tasks.lora_files import CONFIG_FILE, PREFIX, WEIGHTS_FILE, LoraError,
 
 TEMPORAL_ATTENTION = r".*temporal_transformer_blocks.*\.(to_q|to_k|to_v|to_out\.0)"
 """Module names that get an adapter (a full-match regular expression, as peft takes it)."""
+ALL_LAYERS = (
+    r".*(to_[qkv]|to_out\.0|net\.0\.proj|net\.2|proj_in|proj_out|time_emb_proj|linear_[12]|context_embedding"
+    r"|spatial_res_block\.conv(1|2|_shortcut)|samplers\.0\.conv|conv_in|conv_out)"
+)
+"""The same for every linear layer and every spatial convolution, with which a LoRA can learn a new look."""
 RANK = 16
 
 
@@ -38,12 +43,18 @@ class _Merged:
 
 
 def add_lora(
-    unet: nn.Module, *, name: str = "camera", rank: int = RANK, alpha: float | None = None
+    unet: nn.Module,
+    *,
+    name: str = "camera",
+    rank: int = RANK,
+    alpha: float | None = None,
+    layers: str = TEMPORAL_ATTENTION,
 ) -> list[nn.Parameter]:
     """Inject a fresh adapter for training, in place: everything else is frozen, and B = 0, so nothing changes yet.
 
     Args:
         alpha: LoRA's alpha; default the rank, so that scale 1 means B A.
+        layers: a regular expression of the layers that get an adapter.
 
     Returns:
         the trainable parameters.
@@ -54,7 +65,7 @@ def add_lora(
     if name in _adapter_names(unet):
         raise LoraError(f"the network already has an adapter {name!r}")
     unet.requires_grad_(False)
-    config = {"r": rank, "lora_alpha": rank if alpha is None else alpha, "target_modules": TEMPORAL_ATTENTION}
+    config = {"r": rank, "lora_alpha": rank if alpha is None else alpha, "target_modules": layers}
     _inject(unet, name, config)
     _set_active(unet, dict.fromkeys(_adapter_names(unet), 1.0))
     trainable = [p for key, p in unet.named_parameters() if f".{name}." in key]
@@ -81,11 +92,12 @@ def save_lora(unet: nn.Module, directory: str | Path, *, name: str = "camera") -
             state[f"{PREFIX}{key}.lora_B.weight"] = layer.lora_B[name].weight.detach().contiguous().cpu()
             rank, alpha = layer.r[name], layer.lora_alpha[name]
     write_weights(state, directory / WEIGHTS_FILE)
+    layers = getattr(unet, "peft_config", {})[name].target_modules
     config = {
         "peft_type": "LORA",
         "r": rank,
         "lora_alpha": alpha,
-        "target_modules": TEMPORAL_ATTENTION,
+        "target_modules": layers if isinstance(layers, str) else sorted(layers),
         "lora_dropout": 0.0,
         "bias": "none",
         "inference_mode": True,
@@ -183,7 +195,7 @@ class LoraAdapters:
             for name in self.scales:
                 if name in layer.lora_A:
                     a, b = layer.lora_A[name].weight.float(), layer.lora_B[name].weight.float()
-                    total = total + layer.scaling[name] * (b @ a)
+                    total = total + layer.scaling[name] * (b.flatten(1) @ a.flatten(1)).view(total.shape)
             with torch.no_grad():
                 base.weight.copy_(total)
             self._merged[key] = _Merged(layer, original)
@@ -208,22 +220,22 @@ class LoraAdapters:
             raise LoraError(f"the adapters are merged into the weights: unmerge() before you {action}")
 
     def _check_fits(self, state: dict[str, Tensor], rank: int, path: Path) -> None:
-        """Every adapter key must name a linear layer of the network, with its width and the rank, both halves there."""
+        """Every adapter key must name a layer of the network, with its width and the rank, both halves there."""
         modules = dict(self.unet.named_modules())
         wrong = []
         for key, value in state.items():
             module_name, _, part = key.rpartition(".lora_")
             module = modules.get(module_name)
-            linear: Any = getattr(module, "base_layer", module)
-            if not isinstance(linear, nn.Linear):
+            layer: Any = getattr(module, "base_layer", module)
+            if not isinstance(layer, nn.Linear | nn.Conv2d):
                 wrong.append(f"{key}: no such layer")
             elif part not in ("A.weight", "B.weight"):
                 wrong.append(f"{key}: not a LoRA weight")
             elif f"{module_name}.lora_{'B' if part[0] == 'A' else 'A'}.weight" not in state:
                 wrong.append(f"{key}: its other half is missing")
             else:
-                out, width = linear.weight.shape
-                fits = (rank, width) if part[0] == "A" else (out, rank)
+                out, width, *kernel = layer.weight.shape
+                fits = (rank, width, *kernel) if part[0] == "A" else (out, rank, *(1 for _ in kernel))
                 if tuple(value.shape) != fits:
                     wrong.append(
                         f"{key}: {tuple(value.shape)} does not fit a layer of {(out, width)} at rank {rank}: {fits}"

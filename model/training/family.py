@@ -152,6 +152,11 @@ class Family:
         trained = sum(p.numel() for name, p in self.network.named_parameters() if self.is_trained(stage, name))
         return WeightCosts(stage, buckets, sizes, trained / sizes.parameters)
 
+    @classmethod
+    def costs_of_folder(cls, start: Path, stage: StageConfig, buckets: Sequence[Bucket]) -> StageCosts | None:
+        """Return `costs` for the service, which must load no weights, or None if they cannot be known that way."""
+        return None
+
     def batch_flops(self, batch: Any, trained_share: float) -> float:
         """Return the operations of an encoded batch's forward and backward pass, or 0 if they are not known."""
         return 0.0

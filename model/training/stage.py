@@ -457,6 +457,7 @@ def run_settings(config: TrainConfig, stage: StageConfig, fingerprint: str | dic
         fingerprint: of its shards, or all their settings.
     """
     kept = {key: value for key, value in asdict(stage).items() if key not in ("name", "steps", "data", "compute")}
+    kept["lora"] = stage.lora and stage.lora.stored_fields()
     model = {f"model.{key}": value for key, value in asdict(from_anywhere(config).model).items()}
     order = {"seed": config.seed, "data.window_shards": data_of(config.data, stage).window_shards}
     return kept | model | order | ({"data": fingerprint} if isinstance(fingerprint, str) else fingerprint)

@@ -71,12 +71,12 @@ def activation_bytes(config: UNetConfig, shape: Shape, compute: ComputeConfig) -
 
     Counts the storages that autograd saves, each once, parameters not. Workspace of kernels comes on top.
     """
-    return _activations(config, shape, compute)
+    return _activations(config, shape, compute, None)
 
 
-def _activations(config: UNetConfig, shape: Shape, compute: ComputeConfig, lora: bool = False) -> ActivationBytes:
+def _activations(config: UNetConfig, shape: Shape, compute: ComputeConfig, adapted: str | None) -> ActivationBytes:
     """One sample is counted, once: the bytes grow in proportion to the batch."""
-    one = _counted(config, replace(shape, batch=1), compute.precision, compute.checkpointing, lora)
+    one = _counted(config, replace(shape, batch=1), compute.precision, compute.checkpointing, adapted)
     kept, largest = one.kept, one.largest_recompute
     if (blocks := compute.checkpointed_blocks) is not None:
         kept += sum(one.by_module[blocks:])
@@ -86,7 +86,7 @@ def _activations(config: UNetConfig, shape: Shape, compute: ComputeConfig, lora:
 
 @lru_cache
 def _counted(
-    config: UNetConfig, shape: Shape, precision: str, checkpointing: str, lora: bool = False
+    config: UNetConfig, shape: Shape, precision: str, checkpointing: str, adapted: str | None
 ) -> ActivationBytes:
     places = shape.batch * shape.frames * shape.height * shape.width
     small = places <= SMALL_PLACES and max(config.block_out_channels) <= SMALL_CHANNELS
@@ -95,9 +95,9 @@ def _counted(
         if small:
             for parameter in network.parameters():  # memory may hold denormal numbers, which are slow to compute with
                 parameter.detach().zero_()
-        if lora:  # a frozen layer keeps no input; one with an adapter keeps what a trained one does
+        if adapted:  # a frozen layer keeps no input; one with an adapter keeps what a trained one does
             for name, parameter in network.named_parameters():
-                parameter.requires_grad_(re.match(TEMPORAL_ATTENTION, name) is not None)
+                parameter.requires_grad_(re.match(adapted, name) is not None)
         if checkpointing == "none":
             return count_activations(forward, network.parameters())
         blocks = blocks_to_recompute(network)
@@ -163,17 +163,19 @@ def estimate_memory(
     ema: bool = True,
     frozen: int = 0,
     lora: bool = False,
+    adapted: str = TEMPORAL_ATTENTION,
 ) -> MemoryEstimate:
     """Memory of one rank during a step.
 
     Args:
         frozen: bytes of the networks around the trained one.
         lora: only adapters are trained, and the network's own weights are stored in the compute precision.
+        adapted: a regular expression of the layers that have those adapters.
     """
     sharded = ranks > 1 or compute.precision == "bf16"
     sizes = network_sizes(config, sharded and shape.frames == 1)
     states, gathered = weight_memory(sizes, compute, ranks, trained_share=trained_share, ema=ema, lora=lora)
-    counted = _activations(config, shape, compute, lora)
+    counted = _activations(config, shape, compute, adapted if lora else None)
     return MemoryEstimate(
         frozen=frozen,
         states=states,

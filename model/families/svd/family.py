@@ -29,7 +29,7 @@ from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder
 from model.families.svd.fine_tuning import fine_tuning, usage
 from model.families.svd.sampling import sample_like
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
-from model.families.svd.workload import Workload, is_trained
+from model.families.svd.workload import Workload, adapted_layers, is_trained
 from model.families.wan.directory import is_wan
 from model.network.unet import VideoUNet
 from model.tasks.camera_lora import CONFIG_FILE, add_lora, save_lora
@@ -93,7 +93,7 @@ class Svd(Family):
         return is_trained(stage, name)
 
     def add_lora(self, lora: LoraConfig) -> None:
-        add_lora(self.network, name="camera", rank=lora.rank, alpha=lora.alpha)
+        _add_lora(self.network, lora)
 
     def check(self, stages: Sequence[StageConfig]) -> None:
         model = self.model
@@ -108,6 +108,10 @@ class Svd(Family):
 
     def costs(self, stage: StageConfig, buckets: Sequence[Bucket] = ()) -> Workload:
         return Workload.of(stage, self.model, buckets)
+
+    @classmethod
+    def costs_of_folder(cls, start: Path, stage: StageConfig, buckets: Sequence[Bucket]) -> Workload | None:
+        return Workload.of_folder(start, stage, buckets) if (start / "vae/config.json").is_file() else None
 
     def batch_flops(self, batch: EncodedBatch, trained_share: float) -> float:
         return step_flops(self.model.unet.config, shape_of(batch.x0, batch.conditioning.context), trained_share)
@@ -161,7 +165,7 @@ class Svd(Family):
         with torch.device("meta"), Unfilled():
             network = VideoUNet(self.model.unet.config)
         if stage.lora is not None:
-            add_lora(network, name="camera", rank=stage.lora.rank, alpha=stage.lora.alpha)
+            _add_lora(network, stage.lora)
             network.load_state_dict(weights, strict=False, assign=True)
             save_lora(network, folder, name="camera")
         else:
@@ -186,6 +190,10 @@ class Svd(Family):
             input_scale=copy.deepcopy(model.input_scale),
             mask_embedding=copy.deepcopy(model.mask_embedding),
         )
+
+
+def _add_lora(network: nn.Module, lora: LoraConfig) -> None:
+    add_lora(network, name="camera", rank=lora.rank, alpha=lora.alpha, layers=adapted_layers(lora))
 
 
 def batch_losses(loss: DiffusionLoss, denoiser: Denoiser, batch: EncodedBatch) -> Tensor:

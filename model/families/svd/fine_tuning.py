@@ -11,7 +11,9 @@ from model.training.family import FineTuning
 from model.training.run_file.config import LoraConfig, StageConfig
 from model.training.run_file.presets import preset
 
-_SOURCE = "the paper (Stable Video Diffusion, Appendix D)"
+_SOURCE = "the paper (Stable Video Diffusion, Appendix D), and for a LoRA the examples of LyCORIS"
+_LORA, _LORA_LEARNING_RATE = LoraConfig(rank=32, alpha=32.0, all_layers=True), 2e-4
+"""The paper's LoRAs learn only motion. Those of LyCORIS are for Stable Diffusion, whose UNet is SVD's spatial half."""
 _ON_THE_HUB = {
     "stabilityai/stable-video-diffusion-img2vid": 14,
     "stabilityai/stable-video-diffusion-img2vid-xt": 25,
@@ -31,10 +33,10 @@ def fine_tuning(start: str) -> FineTuning | None:
     about = _description(start)
     if about is None:
         return None
-    full, camera = preset(_PRESETS[about.task]), preset("camera-static")
+    full = preset(_PRESETS[about.task])
     stage = replace(
         full, name="lora", frames=about.frames, height=about.height, width=about.width,
-        learning_rate=camera.learning_rate, lora=LoraConfig(),
+        learning_rate=_LORA_LEARNING_RATE, lora=_LORA,
     )  # fmt: skip
     multiple = math.gcd(about.height, about.width, _LARGEST_SIZE_MULTIPLE)  # the model's own needs its weights
     return FineTuning(stage, full.learning_rate, _SOURCE, multiple, download=_DOWNLOAD)

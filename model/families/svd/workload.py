@@ -2,22 +2,34 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 
+import torch
+from safetensors import safe_open
+
+from curation.weights.unfilled import Unfilled
 from model.conditioning.latents import KLAutoencoder
 from model.data.buckets import Bucket
 from model.data.buckets import sizes as bucket_sizes
+from model.families.json_files import read_json
 from model.families.svd.cost import Shape, estimate_memory, network_sizes, step_flops
 from model.families.svd.encode import frozen_parts
 from model.network.key_layouts import is_temporal
 from model.network.unet import UNetConfig, VideoUNet
+from model.network.unet_config import DIFFUSERS_CLASS
+from model.tasks.camera_lora import ALL_LAYERS, TEMPORAL_ATTENTION
 from model.tasks.video_model import VideoModel
-from model.training.run_file.config import ComputeConfig, StageConfig
+from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig
 from model.training.step.costs import MemoryEstimate, NetworkSizes, StageCosts
 
-_LORA_SHARE = 0.01  # of the network's parameters
+
+def adapted_layers(lora: LoraConfig | None) -> str:
+    """Return the regular expression of the layers that get an adapter."""
+    return ALL_LAYERS if lora and lora.all_layers else TEMPORAL_ATTENTION
 
 
 def is_trained(stage: StageConfig, name: str) -> bool:
@@ -47,22 +59,42 @@ class Workload(StageCosts):
             buckets = [Bucket(stage.frames, height, width) for height, width in possible]
         frozen_bytes = sum(p.nbytes for part in frozen_parts(model, stage) for p in part.parameters())
         is_learned = isinstance(model.autoencoder, KLAutoencoder)
-        return cls.of_parts(stage, model.unet, model.autoencoder.factor, frozen_bytes, is_learned, buckets)
+        return cls._of_parts(stage, model.unet, model.autoencoder.factor, frozen_bytes, is_learned, buckets)
 
     @classmethod
-    def of_parts(
+    def of_folder(cls, start: Path, stage: StageConfig, buckets: Sequence[Bucket]) -> Workload | None:
+        """Return the same without loading weights, or None unless the folder has a video UNet."""
+        network = read_json(start / "unet/config.json") if (start / "unet/config.json").is_file() else {}
+        if network.get("_class_name") != DIFFUSERS_CLASS:
+            return None
+        with torch.device("meta"), Unfilled():
+            unet = VideoUNet(UNetConfig.from_diffusers(network))
+        vae = read_json(start / "vae/config.json")
+        is_haar = "levels" in vae
+        factor = 2 ** (vae["levels"] if is_haar else len(vae["block_out_channels"]) - 1)
+        encoder = "text_encoder" if stage.task == "text_to_video" else "image_encoder"
+        frozen_bytes = _float32_bytes(start / "vae") + _float32_bytes(start / encoder)
+        return cls._of_parts(stage, unet, factor, frozen_bytes, not is_haar, buckets)
+
+    @classmethod
+    def _of_parts(
         cls, stage: StageConfig, unet: VideoUNet, factor: int, frozen_bytes: int, has_learned_autoencoder: bool,
         buckets: Sequence[Bucket],
     ) -> Workload:  # fmt: skip
-        """The same without a whole model. The network needs no weights, and `factor` is the autoencoder's."""
+        """The network needs no weights, and `factor` is the autoencoder's."""
         tokens = {"text_to_video": 77, "interpolation": 2}.get(stage.task, 1)
         sizes = {name: p.numel() for name, p in unet.named_parameters()}
-        trained = sum(size for name, size in sizes.items() if is_trained(stage, name))
+        if stage.lora is None:
+            trained = sum(size for name, size in sizes.items() if is_trained(stage, name))
+        else:
+            adapted = re.compile(rf"{adapted_layers(stage.lora)}\.weight")
+            weights = [p for name, p in unet.named_parameters() if adapted.fullmatch(name)]
+            trained = stage.lora.rank * sum(len(weight) + math.prod(weight.shape[1:]) for weight in weights)
         return cls(
             stage=stage,
             network=unet.config,
             sample=Shape(1, stage.frames, stage.height // factor, stage.width // factor, tokens),
-            trained_share=_LORA_SHARE if stage.lora is not None else trained / sum(sizes.values()),
+            trained_share=trained / sum(sizes.values()),
             frozen_bytes=frozen_bytes,
             has_learned_autoencoder=has_learned_autoencoder,
             buckets=tuple(buckets),
@@ -87,5 +119,14 @@ class Workload(StageCosts):
         return estimate_memory(
             self.network, shape, compute, ranks=ranks,
             trained_share=self.trained_share, ema=self.stage.ema_decay > 0, frozen=self.frozen_bytes,
-            lora=self.stage.lora is not None,
+            lora=self.stage.lora is not None, adapted=adapted_layers(self.stage.lora),
         )  # fmt: skip
+
+
+def _float32_bytes(folder: Path) -> int:
+    """A folder may hold the same tensors in two precisions, so each name counts once."""
+    elements: dict[str, int] = {}
+    for path in folder.glob("*.safetensors"):
+        with safe_open(path, "pt") as file:
+            elements |= {name: math.prod(file.get_slice(name).get_shape()) for name in file.keys()}  # noqa: SIM118
+    return torch.float32.itemsize * sum(elements.values())

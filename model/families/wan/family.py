@@ -25,7 +25,7 @@ from model.data.randomness import Streams
 from model.data.sample import TrainingSample
 from model.diffusion.loss import mean_outside
 from model.families.wan.costs import WanCosts, forward_flops, network_json
-from model.families.wan.directory import FRAMES_PER_LATENT, INDEX, ClipShape, why_not_frames
+from model.families.wan.directory import FRAMES_PER_LATENT, INDEX, ClipShape, is_wan, why_not_frames
 from model.families.wan.encode import WanBatch, WanEncoder
 from model.families.wan.fine_tuning import fine_tuning, usage
 from model.families.wan.lora import LAYERS, add_lora, write_lora
@@ -86,6 +86,8 @@ class Wan(Family):
                 raise ConfigError(f"stage {stage.name}: frames: {stage.frames}; {problem}")
             if stage.learned_c_in is not None:
                 raise ConfigError(f"stage {stage.name}: learned_c_in is for SVD; leave this key out")
+            if stage.lora is not None and stage.lora.all_layers:
+                raise ConfigError(f"stage {stage.name}: lora.all_layers is for SVD; leave this key out")
         super().check(stages)
 
     def costs(self, stage: StageConfig, buckets: Sequence[Bucket] = ()) -> WanCosts:
@@ -96,6 +98,14 @@ class Wan(Family):
             layers = [layer for name, layer in self.network.named_modules() if re.fullmatch(LAYERS, name)]
             trained = stage.lora.rank * sum(layer.in_features + layer.out_features for layer in layers)
         return WanCosts(stage, buckets, sizes, trained / sizes.parameters, self.model)
+
+    @classmethod
+    def costs_of_folder(cls, start: Path, stage: StageConfig, buckets: Sequence[Bucket]) -> WanCosts | None:
+        if not is_wan(start):
+            return None
+        family = cls(WanModel.without_weights(start))
+        family.check([stage])
+        return family.costs(stage, buckets)
 
     def batch_flops(self, batch: WanBatch, trained_share: float) -> float:
         return (2 + trained_share) * len(batch.x0) * forward_flops(network_json(self.network), batch.x0.shape[1:])

@@ -14,6 +14,7 @@ from torch import Tensor
 
 from curation.plural import plural
 from curation.weights.compat import ensure_torchvision
+from curation.weights.unfilled import Unfilled
 from model.errors import ModelDirectoryError, SamplingError
 from model.families.json_files import read_json
 from model.families.wan.autoencoder import WanAutoencoder
@@ -64,6 +65,20 @@ class WanModel:
             scheduler=getattr(diffusers, kind).from_pretrained(folder / "scheduler"),
             expand_timesteps=bool(read_json(folder / INDEX).get("expand_timesteps")),
         )
+
+    @classmethod
+    def without_weights(cls, folder: Path) -> WanModel:
+        """Build the networks of a directory on the meta device, to count them. Raises ModelDirectoryError."""
+        check_covered(folder)
+        ensure_torchvision()
+        from diffusers import AutoencoderKLWan, WanTransformer3DModel
+        from transformers import UMT5Config, UMT5EncoderModel
+
+        with torch.device("meta"), Unfilled():
+            transformer = WanTransformer3DModel.from_config(read_json(folder / "transformer/config.json"))
+            autoencoder = AutoencoderKLWan.from_config(read_json(folder / "vae/config.json"))
+            encoder = UMT5EncoderModel(UMT5Config.from_dict(read_json(folder / "text_encoder/config.json")))
+        return cls(transformer, WanAutoencoder(autoencoder), Prompts(None, encoder), None, False)
 
     def prepare_for_sampling(self, device: torch.device, loras: Sequence[tuple[str, float]] = ()) -> None:
         """Bring the networks to the device, and add LoRAs at their scales. Raises LoraError."""

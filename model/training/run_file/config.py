@@ -31,12 +31,19 @@ AUTO = {
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
 class LoraConfig:
-    """Low-rank adapters in the temporal attention instead of full weights (paper, Appendix D: camera motion)."""
+    """Low-rank adapters instead of full weights."""
 
     rank: int = 16
     """Rank of each adapter."""
     alpha: float = 16.0
     """The adapter's output is scaled by alpha / rank."""
+    all_layers: bool = False
+    """For SVD: adapt every linear layer and spatial convolution, to learn a look. Otherwise only the temporal attention
+    is adapted, as for the paper's camera motions."""
+
+    def stored_fields(self) -> dict[str, float]:
+        """Return the keys as checkpoints and recipes name them. Earlier releases lack `all_layers`."""
+        return {"rank": self.rank, "alpha": self.alpha} | ({"all_layers": True} if self.all_layers else {})
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)

@@ -164,12 +164,13 @@ def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shar
         "# clipmill train validate THIS.yaml    checks it against the clips and the memory",
         "# clipmill train THIS.yaml             runs it, or resumes it",
         *_block(head),
-        f"# Rank and learning rate follow {usual.source}.",
+        f"# The defaults follow {usual.source}.",
         "stages:",
         f"  - name: {stage.name}",
     ]
     defaults = asdict(StageConfig(name=stage.name))
-    for key, value in asdict(stage).items():
+    values = asdict(stage) | {"lora": stage.lora and stage.lora.stored_fields()}
+    for key, value in values.items():
         if value is not None and (key in _COMMENTS or key == "task" or value != defaults[key]):
             first, *rest = _block({key: list(value) if isinstance(value, tuple) else value})
             comment = f"  # {_COMMENTS[key]}" if _COMMENTS.get(key) else ""

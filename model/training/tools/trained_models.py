@@ -75,6 +75,14 @@ def finished_model(path: Path) -> Path:
     return Path(str(stage_folder(place.config, place.number) / MODEL))
 
 
+def starting_model(config: TrainConfig, number: int) -> str:
+    """Return the result of the last stage before this one that has trained all weights, or else `model.start`."""
+    for earlier in range(number - 1, 0, -1):
+        if config.stages[earlier - 1].lora is None:
+            return str(stage_folder(config, earlier) / MODEL)
+    return config.model.start
+
+
 def _place(path: Path) -> _Place | None:
     """The run may have moved, so its `output` is where its config.yaml is."""
     path, step = Path(os.path.abspath(path)), None
@@ -114,9 +122,8 @@ def _exported(config: TrainConfig, stage: str, step: int, folder: Path) -> Path:
 
 def _base(config: TrainConfig, number: int, trained: Manifest | None) -> Path:
     """Return the model on which a stage has trained its LoRA."""
-    for earlier in range(number - 1, 0, -1):
-        if config.stages[earlier - 1].lora is None:
-            return Path(str(stage_folder(config, earlier) / MODEL))
+    if (start := starting_model(config, number)) != config.model.start:
+        return Path(start)
     folder, model = stage_folder(config, number), config.model
     parts = {model.autoencoder, model.text_encoder, model.image_encoder}
     if not os.path.exists(model.start) or parts != {"from start"}:

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from model.commands.sample import sample
 from model.commands.train import train
+from model.tasks.lora_files import read_lora
 from model.tasks.random_model import tiny_random_model
 from model.training.run import run
 from model.training.run_file.config import TrainConfig
@@ -81,6 +82,7 @@ def test_a_run_of_all_of_svds_weights_is_the_start_of_a_lora():
     assert (config.model.family, Path(config.model.start).parent.name) == ("svd", "01-all-weights")
     lora = run(config)
     assert video("--model", "runs/lora") == video("--model", "runs/all-weights", "--lora", lora)
+    assert any("spatial_res_block.conv1" in key for key in read_lora(lora)[1])
 
 
 def test_what_is_missing_is_named_with_its_commands():

@@ -17,7 +17,7 @@ from model.network import onednn
 from model.network.key_layouts import sgm_keys
 from model.network.unet import VideoUNet
 from model.network.unet_config import UNetConfig
-from model.tasks.camera_lora import TEMPORAL_ATTENTION, LoraAdapters, LoraError, add_lora, save_lora
+from model.tasks.camera_lora import ALL_LAYERS, TEMPORAL_ATTENTION, LoraAdapters, LoraError, add_lora, save_lora
 from model.tasks.lora_files import PREFIX, read_lora, write_for_comfyui
 
 CONFIG = UNetConfig.tiny(cross_attention_dim=16, num_frames=3)
@@ -175,6 +175,32 @@ def test_peft_reads_the_files_and_computes_the_same(adapters, tmp_path, rslora):
     torch.testing.assert_close(output(theirs.base_model.model), output(unet), atol=1e-5, rtol=1e-4)
 
 
+def test_a_lora_of_all_layers_is_merged_and_read_by_peft_on_diffusers_network(tmp_path):
+    from curation.weights.compat import ensure_torchvision
+
+    ensure_torchvision()
+    from diffusers import UNetSpatioTemporalConditionModel
+    from peft import PeftModel
+
+    trained, unet = network(), network()
+    for parameter in add_lora(trained, rank=4, alpha=8, layers=ALL_LAYERS):
+        nn.init.normal_(parameter, std=0.02)
+    save_lora(trained, tmp_path)
+    plain = {
+        name: each.weight.clone() for name, each in unet.named_modules() if isinstance(each, nn.Linear | nn.Conv2d)
+    }
+    theirs = UNetSpatioTemporalConditionModel.from_config(CONFIG.to_diffusers())
+    theirs.load_state_dict(unet.state_dict())
+    loras = LoraAdapters(unet)
+    loras.load(tmp_path)
+    torch.testing.assert_close(output(unet), output(trained), atol=1e-5, rtol=1e-4)
+    loras.merge()
+    torch.testing.assert_close(output(unet), output(trained), atol=1e-5, rtol=1e-4)
+    assert not [name for name, weight in plain.items() if torch.equal(unet.get_submodule(name).weight, weight)]
+    merged = PeftModel.from_pretrained(theirs, tmp_path).merge_and_unload()
+    torch.testing.assert_close(dict(merged.state_dict()), dict(unet.state_dict()))
+
+
 @pytest.mark.parametrize("written", ["with metadata", "without", "by older versions"])
 def test_files_in_diffusers_layout_are_read(adapters, tmp_path, written):
     from curation.weights.compat import ensure_torchvision
@@ -261,13 +287,15 @@ def test_comfyui_finds_every_layer_of_a_lora_by_the_names_of_the_checkpoint(tmp_
     with torch.device("meta"):
         unet = VideoUNet(UNetConfig())
     checkpoint = sgm_keys(unet.state_dict(), UNetConfig())
-    layers = [key for key in checkpoint if re.fullmatch(TEMPORAL_ATTENTION + r"\.weight", key)]
-    assert len(layers) == 16 * 8
+    layers = [key for key in checkpoint if re.fullmatch(ALL_LAYERS + r"\.weight", key)]
+    assert sum(bool(re.match(TEMPORAL_ATTENTION, key)) for key in layers) == 16 * 8
+    assert len({checkpoint[key].replace(".", "_") for key in layers}) == len(layers)
     state = {}
     for key in layers[::9]:
-        rows, columns = unet.get_parameter(key).shape
+        rows, columns, *kernel = unet.get_parameter(key).shape
         layer = PREFIX + key.removesuffix(".weight")
-        state |= {f"{layer}.lora_A.weight": torch.randn(4, columns), f"{layer}.lora_B.weight": torch.randn(rows, 4)}
+        state[f"{layer}.lora_A.weight"] = torch.randn(4, columns, *kernel)
+        state[f"{layer}.lora_B.weight"] = torch.randn(rows, 4, *(1 for _ in kernel))
     (tmp_path / "lora").mkdir()
     save_file(state, tmp_path / "lora/adapter_model.safetensors")
     (tmp_path / "lora/adapter_config.json").write_text('{"peft_type": "LORA", "r": 4, "lora_alpha": 8}')
@@ -278,9 +306,9 @@ def test_comfyui_finds_every_layer_of_a_lora_by_the_names_of_the_checkpoint(tmp_
     found = load_file(tmp_path / "pan.safetensors")
     for key in layers[::9]:
         name = "lora_unet_" + checkpoint[key].removesuffix(".weight").replace(".", "_")
-        change = found.pop(f"{name}.lora_up.weight") @ found.pop(f"{name}.lora_down.weight")
         ours = PREFIX + key.removesuffix(".weight")
-        torch.testing.assert_close(change, state[f"{ours}.lora_B.weight"] @ state[f"{ours}.lora_A.weight"])
+        assert torch.equal(found.pop(f"{name}.lora_down.weight"), state[f"{ours}.lora_A.weight"])
+        assert torch.equal(found.pop(f"{name}.lora_up.weight"), state[f"{ours}.lora_B.weight"])
         assert found.pop(f"{name}.alpha") == 8
     assert not found
     read_back, original = read_lora(tmp_path / "pan.safetensors"), read_lora(tmp_path / "lora")

@@ -121,12 +121,7 @@ def test_wan_learns_the_colors_and_directions_of_the_world(wan, subjects):
     assert min(right["color"], right["direction"]) >= 0.9
 
 
-FALLS_SHORT = pytest.mark.xfail(strict=True, raises=AssertionError, reason="SVD's LoRA learns no color; see results.md")
-
-
-@pytest.mark.parametrize(
-    ("family", "samples_of"), [("wan", samples_of_wan), pytest.param("svd", samples_of_svd, marks=FALLS_SHORT)]
-)
+@pytest.mark.parametrize(("family", "samples_of"), [("wan", samples_of_wan), ("svd", samples_of_svd)])
 def test_the_recipes_lora_learns_a_color_that_its_model_never_saw(tmp_path, monkeypatch, request, family, samples_of):
     model = request.getfixturevalue(family)
     monkeypatch.chdir(tmp_path)
