@@ -1,6 +1,5 @@
 """The writer's side of `curation.dataset.attempts`. `Storage` sends each change through the writer's own folder."""
 
-import errno
 import os
 import shutil
 import threading
@@ -43,7 +42,7 @@ class Fence:
     def covers(self, fs: Any, path: str) -> bool:
         """Return whether a file can get to this path from the fence's folder in one step."""
         if self._is_local and isinstance(fs, LocalFileSystem):
-            return self._can_move and _device(os.path.dirname(path)) == _device(self.root)
+            return self._can_move and _volume(os.path.dirname(path)) == _volume(self.home)
         return self._can_move and self.nearness(fs, path) > 0
 
     def nearness(self, fs: Any, path: str) -> int:
@@ -91,23 +90,6 @@ class Fence:
             with suppress(Exception):  # the end of the run deletes it too
                 self._fs.rm_file(path)
 
-    def move(self, old: str, new: str) -> None:
-        """Rename a local file or folder into the attempt's folder or out of it."""
-        try:
-            os.replace(old, new)
-        except OSError as error:
-            if error.errno != errno.EXDEV:
-                raise
-            self._move_between_mounts(old, new)
-
-    def _move_between_mounts(self, old: str, new: str) -> None:
-        """Bind mounts of one disk have the same device, and yet no rename crosses them."""
-        beside = f"{os.path.dirname(new)}/.tmp-{uuid.uuid4().hex}"
-        self.check()
-        shutil.move(old, beside)
-        self.check()
-        os.replace(beside, new)
-
     def close(self) -> None:
         """End the attempt, so that a run of many tasks does not collect their empty folders."""
         if self._is_local:
@@ -153,7 +135,8 @@ def fence_for(fs: Any, path: str, *, can_stage: bool = True) -> Fence | None:
     return nearest
 
 
-def _device(path: str) -> int:
+def _volume(path: str) -> object:
+    """No rename leaves it. Bind mounts of one disk have the same device, and subvolumes have the same mount."""
     while not os.path.exists(path):
         path = os.path.dirname(path)
-    return os.stat(path).st_dev
+    return os.stat(path).st_dev, mount_of(Path(path))

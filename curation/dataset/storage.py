@@ -392,8 +392,8 @@ class Storage:
     def _move(self, old: str, new: str) -> None:
         """An object goes by way of this machine: Azure copies in the background, and `new` is empty meanwhile."""
         if self.is_local:
-            fence = fence_for(self.fs, new)
-            (fence.move if fence else os.replace)(old, new)
+            fence_for(self.fs, new)  # checks the fences that the file has not come through
+            os.replace(old, new)
             for folder in dict.fromkeys(map(os.path.dirname, (new, old))):
                 sync_folder(folder)
             return
@@ -424,7 +424,7 @@ class Storage:
         if fence := fence_for(self.fs, path, can_stage=self.is_local):
             try:
                 with fence.staging() as staged:
-                    fence.move(path, staged)
+                    os.replace(path, staged)
                 return
             except OSError as error:
                 if error.errno not in (*_CANNOT_RENAME, errno.ENOSPC, errno.EDQUOT):

@@ -90,6 +90,14 @@ def test_a_replaced_attempt_changes_nothing(output, tmp_path, monkeypatch):
     assert contents(output) == before
 
 
+def test_a_successor_of_an_earlier_version_stops_an_attempt_without_revoking_its_claim(output):
+    with owning(output):
+        Storage(str(output)).write(".attempt.json", b'{"number": 2, "id": "b", "run": "launch"}')
+        with pytest.raises(Replaced):
+            save(output, 1, 1.0)
+    assert not steps_in(output / "checkpoints")
+
+
 def test_a_writer_that_freezes_after_its_last_check_cannot_replace_a_checkpoint(output, monkeypatch):
     create, before = Storage.create, {}
 

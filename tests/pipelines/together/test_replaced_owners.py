@@ -279,3 +279,23 @@ def test_a_write_of_another_thread_outlasts_a_claim(root):
     with ExitStack() as writing, ThreadPoolExecutor(1) as other, exclusive(storage):
         other.submit(writing.enter_context, storage.new_file("shards/a")).result()
     assert storage.list("shards") == ["a"]
+
+
+@pytest.mark.parametrize("place", ["gpfs"])
+@pytest.mark.parametrize("mounted", ["clips", "decisions"])
+def test_an_owner_writes_to_a_folder_that_is_a_bind_mount(root, mounted, tmp_path, monkeypatch):
+    storage, replace = Storage(f"{root}/data"), os.replace
+    storage.make_folder(mounted)
+    point = storage.path(mounted)
+    with (tmp_path / "mountinfo").open("a") as file:
+        file.write(f"\n3 2 0:9 /elsewhere {point} rw - gpfs server:/x rw")
+
+    def within_a_mount(old, new):
+        assert old.startswith(point) == new.startswith(point)
+        replace(old, new)
+
+    monkeypatch.setattr(os, "replace", within_a_mount)
+    with tables_locked(storage), exclusive(storage):
+        change_in_every_way(storage)
+        storage.write("decisions/a", b"a")
+    assert list(contents(storage)) == [storage.path("clips/e"), storage.path("decisions/a")]
