@@ -55,7 +55,7 @@ SMOKE_RUNS = {
     "find --clips 2000": "recall",
     "first_use trainer --clips 20000": "after imports",
     "first_use shards --clips 200": "1 % more clips",
-    "gpu_memory sample": "GiB (counted)",
+    "gpu_memory sample": "GiB (estimated)",
     "gpus paper 1 short --rate 40 --warm-up 1 --seconds 5": "of the driver's CPU time",
     "gpus_simulated --gpus 8 --seconds 60 --videos long": "1 coordinators",
     "grown_dataset SEED grown --clips 300 --uncompared": "300 clips more",

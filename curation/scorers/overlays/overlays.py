@@ -141,7 +141,7 @@ class OverlaySearch:
             face for at in places for face in self._faces(frames[at], picture, _certain(found, timeline.numbers[at]))
         ]
         subject = subject_weights(frames, picture, _certain(found)) if may_crop else np.ones((0, 0), np.float32)
-        inset, marked = None, _marked(seen, picture)
+        inset, last_look = None, (seen, picture)
         # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
         for _ in range(_CROPS):
             repair = best_repair(picture, found, timeline, lambda boxes: best_rectangle(picture, boxes, faces, subject))
@@ -152,7 +152,7 @@ class OverlaySearch:
             numbers = evenly(np.arange(is_kept.sum()), _CHECKED_FRAMES).tolist()
             checked, regions = self.look(frames[is_kept], shared, repair.rectangle, numbers)
             inset = _kinds(checked.kinds)["inset"]  # the crop may have removed it
-            marked = _marked(checked, repair.rectangle)
+            last_look = checked, repair.rectangle
             regions = [each for each in regions if each.box.area < _LARGEST_AGAIN * repair.rectangle.area]
             if motion:
                 regions = motion.without_scenery(regions, np.flatnonzero(is_kept)[numbers])
@@ -163,8 +163,9 @@ class OverlaySearch:
         kinds = _kinds(seen.kinds[is_kept] if is_kept.any() else seen.kinds)
         kinds["inset"] = kinds["inset"] if inset is None else inset
         shown = picture.of(frames[is_kept] if is_kept.any() else frames)
-        marked = [box.moved(-picture.left, -picture.top) for box in marked]
-        if kinds["inset"] > _SUSPECTED_INSET and not in_corner and not has_straight_outline(shown, marked):
+        is_suspected = kinds["inset"] > _SUSPECTED_INSET and not in_corner
+        marked = [box.moved(-picture.left, -picture.top) for box in _marked(*last_look)] if is_suspected else []
+        if is_suspected and not has_straight_outline(shown, marked):
             kinds["inset"] = _SUSPECTED_INSET
         if is_on_black(shown):
             kinds["title_card"] = max(kinds["title_card"], _MATCHED)

@@ -149,4 +149,4 @@ if __name__ == "__main__":
     parser = new_parser(__doc__)
     parser.add_argument("what", choices=("sample", "lora"))
     for name, counted in {"sample": sample, "lora": lora}[parser.parse_args().what]():
-        print(f"{name:30} {counted:5.1f} GiB (counted)", flush=True)
+        print(f"{name:30} {counted:5.1f} GiB (estimated)", flush=True)

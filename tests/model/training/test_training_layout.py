@@ -247,10 +247,12 @@ def test_each_stage_trains_compiled_with_its_autoencoder_and_evaluates_uncompile
 
 
 @pytest.mark.long
-def test_a_lora_of_the_published_network_still_fits_a_card_of_24_gb():
-    config = parse_config("{output: x, data: {shards: [x]}, stages: [{preset: camera-zooming, frames: 25}]}")
+@pytest.mark.parametrize(("lora", "most_gib"), [("{}", 19), ("{rank: 32, all_layers: true}", 21.2)])
+def test_a_lora_of_the_published_network_still_fits_a_card_of_24_gb(lora, most_gib):
+    stage = f"{{preset: camera-zooming, frames: 25, lora: {lora}}}"
+    config = parse_config(f"{{output: x, data: {{shards: [x]}}, stages: [{stage}]}}")
     workload = Workload.of(config.stages[0], svd_xt(FakeTensorMode(allow_non_fake_inputs=True)))
     layout = choose_layout(config, workload, Hardware((1,), 23 * GIB, 8, 165.2))
     print(layout, layout.memory)
     assert (layout.compute.micro_batch, layout.compute.encode_chunk) == (1, 4)
-    assert layout.memory.total < 19 * GIB
+    assert layout.memory.total < most_gib * GIB

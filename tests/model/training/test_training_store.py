@@ -132,7 +132,7 @@ def test_two_ray_workers_train_a_bf16_lora_from_and_to_the_store_and_one_process
     StorePath(f"{s3_bucket}/shards").upload(shards)
 
     def config(output, steps):
-        settings = {"steps": steps, "workers": 1, "precision": "bf16", "more": "lora: {rank: 2}"}
+        settings = {"steps": steps, "workers": 1, "precision": "bf16", "more": "lora: {rank: 2, all_layers: true}"}
         return write_config(tmp_path / "run.yaml", output, f"'{s3_bucket}/shards'", **settings)
 
     command = [sys.executable, "-m", "model.commands.train", config(f"{s3_bucket}/run", 1)]
