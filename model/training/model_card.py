@@ -5,6 +5,7 @@ from pathlib import PurePath
 from curation.plural import plural
 from curation.url_secrets import without_secrets
 from curation.version import __version__
+from model.training.checkpoints.results import MODEL
 from model.training.run_file.config import data_of
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
@@ -34,8 +35,9 @@ def model_card(trainer: StageTrainer) -> str:
 
 
 def _start(trainer: StageTrainer) -> str:
-    start = trainer.config.model.start
-    name = "random weights" if start == "random" else f"`{PurePath(start).name}`"
+    start = PurePath(trainer.config.model.start)
+    parts = 3 if start.name == MODEL else 1  # a result of our own is known by its run and stage
+    name = "random weights" if str(start) == "random" else f"`{'/'.join(start.parts[-parts:])}`"
     for earlier in trainer.config.stages:
         if earlier.name == trainer.stage.name:
             break

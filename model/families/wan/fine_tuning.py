@@ -64,11 +64,13 @@ def usage(stage: StageConfig) -> str:
         "```python",
         "import torch",
         "from diffusers import AutoencoderKLWan, WanPipeline",
+        "from diffusers.utils import export_to_video",
         "",
         f'vae = AutoencoderKLWan.from_pretrained("{model}", subfolder="vae")',
         f'pipeline = WanPipeline.from_pretrained("{model}", vae=vae, torch_dtype=torch.bfloat16)',
         *python,
         f'frames = pipeline.to("cuda")("...", {size}).frames[0]',
+        f'export_to_video(frames, "video.mp4", fps={round(sum(stage.fps) / 2)})',
         "```",
     ]
     if stage.lora is not None:

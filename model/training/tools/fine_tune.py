@@ -6,6 +6,7 @@ import math
 import os
 import shlex
 from dataclasses import asdict, replace
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ import yaml
 
 from curation.dataset.storage import Storage
 from model.data._splits import held_out_folders
+from model.data.buckets import nearest_size, sizes
 from model.data.table import SampleTable
 from model.training.checkpoints.results import trained_as
 from model.training.family import FineTuning, family_class
@@ -37,6 +39,7 @@ from model.training.tools.trained_models import finished_model
 _EPOCHS, _FEWEST_STEPS, _MOST_STEPS = 10, 500, 5000
 _VALIDATIONS, _FEWEST_BETWEEN_VALIDATIONS = 10, 10  # in a run; steps
 _HELD_OUT_CLIPS = 8  # each costs four forward passes, and a step about three
+_SAME_ASPECT = 0.1  # relative difference; 16:9 clips keep the model's 832x480
 _COMMENTS = {
     "frames": "",
     "height": "",
@@ -134,9 +137,23 @@ def _fitted_to(
         stage = replace(stage, fps=_nearest_rates(table, usual.fps))
         if stage.fps != (usual.fps, usual.fps):
             notes.append(f"{stage.name}: fps: {list(stage.fps)}, as near to {usual.fps:g} as the clips' frames allow")
+    height, width = _most_common_shape(table, stage, usual.size_multiple)
+    if (height, width) != (stage.height, stage.width):
+        stage = replace(stage, height=height, width=width)
+        notes.append(f"{stage.name}: height: {height}, width: {width}, the most common aspect ratio of the clips")
     changes = _fitted(stage, table, usual.size_multiple, notes, frame_step=usual.frame_step, motion=motion)
     steps = min(max(round(_EPOCHS * len(table), -2), _FEWEST_STEPS), _MOST_STEPS)
     return replace(stage, **changes, steps=steps)
+
+
+def _most_common_shape(table: SampleTable, stage: StageConfig, multiple: int) -> tuple[int, int]:
+    """Return the height and width, of about the stage's area, whose aspect ratio is nearest to that of most clips."""
+    own, *others = sizes(stage.height, stage.width, multiple, by_aspect=True)
+    aspect = stage.width / stage.height
+    choices = [own, *((h, w) for h, w in others if not math.isclose(w / h, aspect, rel_tol=_SAME_ASPECT))]
+    shapes = _distinct(table, "size", ("width", "height"))
+    clips = np.bincount(nearest_size(shapes["width"], shapes["height"], choices), shapes["count"], minlength=1)
+    return choices[int(clips.argmax())]
 
 
 def _nearest_rates(table: SampleTable, fps: float) -> tuple[float, float]:
@@ -154,7 +171,7 @@ def _nearest_rates(table: SampleTable, fps: float) -> tuple[float, float]:
 def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shards: str) -> str:
     every = max(_FEWEST_BETWEEN_VALIDATIONS, stage.steps // _VALIDATIONS)
     head = {
-        "output": f"runs/{stage.name}",
+        "output": _unused(f"runs/{stage.name}"),
         "data": {"shards": [shards], "bad_sample": "replace"},
         "model": model,
         "compute": {"frozen_precision": "bf16"},
@@ -176,6 +193,12 @@ def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shar
             comment = f"  # {_COMMENTS[key]}" if _COMMENTS.get(key) else ""
             lines += [f"    {first}{comment}", *(f"    {line}" for line in rest)]
     return "\n".join(lines) + "\n"
+
+
+def _unused(folder: str) -> str:
+    """Return the name, with a number if an earlier run has it."""
+    names = (folder if number == 1 else f"{folder}-{number}" for number in count(1))
+    return next(name for name in names if not os.path.exists(name))
 
 
 def _block(values: dict[str, Any]) -> list[str]:

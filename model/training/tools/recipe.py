@@ -259,9 +259,11 @@ def _fitted(
     shapes = _distinct(table, "size", ("width", "height"))
     short_sides = np.minimum(shapes["width"], shapes["height"])
     median = np.quantile(short_sides, 0.5, weights=shapes["count"], method="inverted_cdf")
-    if median < stage.height:
-        height = max(multiple, int(median) // multiple * multiple)
-        width = max(multiple, round(height * stage.width / stage.height / multiple) * multiple)
+    short_side, long_side = sorted((stage.height, stage.width))
+    if median < short_side:
+        lowered = max(multiple, int(median) // multiple * multiple)
+        in_proportion = max(multiple, round(lowered * long_side / short_side / multiple) * multiple)
+        height, width = (lowered, in_proportion) if stage.height <= stage.width else (in_proportion, lowered)
         change(f"half of the clips have at most {median:.0f} px on their short side", height=height, width=width)
 
     labels = _distinct(table, "labels", ("captions",))

@@ -56,6 +56,7 @@ def described(data: StageData) -> str:
     """A hash of all that training takes from the indexes, over several epochs."""
     batches = [(batch.bucket, batch.samples.tolist()) for batch in map(data.dataset.plan.__getitem__, range(200))]
     counts = data.summary.replace("left out: ", "")  # as the recorded release words them
+    counts = counts.replace("have only one frame", "are single images")
     found = batches, counts, data.advice, motion_map(data, None)
     return hashlib.sha256(repr(found).encode()).hexdigest()[:16]
 

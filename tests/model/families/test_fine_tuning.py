@@ -83,6 +83,16 @@ def test_a_run_of_all_of_svds_weights_is_the_start_of_a_lora():
     lora = run(config)
     assert video("--model", "runs/lora") == video("--model", "runs/all-weights", "--lora", lora)
     assert any("spatial_res_block.conv1" in key for key in read_lora(lora)[1])
+    assert "`all-weights/01-all-weights/model`" in (lora / "README.md").read_text()
+    assert parse_config(recipe("--from", "base").stdout).output == "runs/lora-2"
+
+
+@pytest.mark.parametrize("size", [(64, 64), (112, 64), (48, 64)])
+def test_small_clips_of_any_shape_are_not_enlarged(wan, size):
+    decide(Path("dataset"), "shaped")
+    export(Path("dataset"), "shaped", [clip(0, frames=22, rate=24, size=size)])
+    (stage,) = parse_config(recipe("--from", wan, "--finetune", "shaped").stdout).stages
+    assert (stage.height, stage.width, stage.aspect_buckets) == (*size, False)
 
 
 def test_what_is_missing_is_named_with_its_commands():
