@@ -70,7 +70,7 @@ def usage(stage: StageConfig) -> str:
         f'pipeline = WanPipeline.from_pretrained("{model}", vae=vae, torch_dtype=torch.bfloat16)',
         *python,
         f'frames = pipeline.to("cuda")("...", {size}).frames[0]',
-        f'export_to_video(frames, "video.mp4", fps={round(sum(stage.fps) / 2)})',
+        f'export_to_video(frames, "video.mp4", fps={round(sum(stage.fps) / 2)})  # needs imageio-ffmpeg',
         "```",
     ]
     if stage.lora is not None:
