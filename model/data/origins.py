@@ -39,10 +39,16 @@ def datasets_of(urls: Iterable[str]) -> list[str]:
     return sorted(found)
 
 
+def dataset_in_path(folder: str) -> str | None:
+    """Return the dataset that the path of an export's folder names, without reading anything."""
+    export = _EXPORT.fullmatch(folder)
+    return export[1] if export else None
+
+
 def datasets_behind(folder: str) -> set[str]:
     """`datasets_of` one folder, also where only the dataset's `shards/` were copied."""
-    export = _EXPORT.fullmatch(folder)
-    return {export[1]} if export else set(latents_note(folder).get("datasets", ()))
+    dataset = dataset_in_path(folder)
+    return {dataset} if dataset else set(latents_note(folder).get("datasets", ()))
 
 
 def removed_clips(urls: Iterable[str]) -> set[str]:

@@ -5,6 +5,8 @@ from pathlib import PurePath
 from curation.plural import plural
 from curation.url_secrets import without_secrets
 from curation.version import __version__
+from model.data.origins import dataset_in_path
+from model.data.shards import folder_of
 from model.training.checkpoints.results import MODEL
 from model.training.run_file.config import data_of
 from model.training.stage import StageTrainer
@@ -21,14 +23,15 @@ def model_card(trainer: StageTrainer) -> str:
     rates = " to ".join(f"{rate:g}" for rate in dict.fromkeys(stage.fps))
     facts = {
         "Started from": _start(trainer),
-        "Data": ", ".join(_data_names(trainer)),
+        "Dataset": ", ".join(_dataset_names(trainer)),
+        "Shards": ", ".join(_data_names(trainer)),
         "Clips": trainer.data.summary,
         "Samples": f"{plural(stage.frames, 'frame')} of {stage.width}x{stage.height}, at {rates} fps",
         "Training": f"{plural(trainer.step, 'step')} of {stage.global_batch}, learning rate {stage.learning_rate:g}",
     }
     lines = ["---", f"tags: [{', '.join(tags)}]", "---", "", f"# {stage.name}", ""]
     lines += [f"A {kind} for {tags[1]}, trained with Clipmill {__version__}.", ""]
-    lines += [f"- **{name}:** {value}" for name, value in facts.items()]
+    lines += [f"- **{name}:** {value}" for name, value in facts.items() if value]
     lines += ["", "The licenses of the starting model and of the clips may limit its use.", ""]
     folders = "RESULT is this folder." if stage.lora is None else "RESULT is this folder, and BASE the starting model."
     return "\n".join([*lines, "## Usage", "", folders, "", trainer.family.usage(stage).strip(), ""])
@@ -44,6 +47,11 @@ def _start(trainer: StageTrainer) -> str:
         if earlier.lora is None:
             name += f", then the stage `{earlier.name}`"
     return name
+
+
+def _dataset_names(trainer: StageTrainer) -> list[str]:
+    datasets = {dataset_in_path(folder) for folder in set(map(folder_of, trainer.data.table.urls))}
+    return sorted(f"`{PurePath(without_secrets(dataset)).name}`" for dataset in datasets if dataset)
 
 
 def _data_names(trainer: StageTrainer) -> list[str]:

@@ -140,7 +140,7 @@ def _fitted_to(
     height, width = _most_common_shape(table, stage, usual.size_multiple)
     if (height, width) != (stage.height, stage.width):
         stage = replace(stage, height=height, width=width)
-        notes.append(f"{stage.name}: height: {height}, width: {width}, the most common aspect ratio of the clips")
+        notes.append(f"{stage.name}: an aspect ratio of {width / height:.2f}, the nearest to that of most clips")
     changes = _fitted(stage, table, usual.size_multiple, notes, frame_step=usual.frame_step, motion=motion)
     steps = min(max(round(_EPOCHS * len(table), -2), _FEWEST_STEPS), _MOST_STEPS)
     return replace(stage, **changes, steps=steps)

@@ -59,6 +59,7 @@ def test_a_lora_of_wan_is_fitted_to_the_clips_and_sampled_from_its_run_and_its_c
     lora = run(shortened(text))
     card = (lora / "README.md").read_text()
     assert all(part in card for part in ("`base`", "`default`", "3 samples", "load_lora_weights", "--lora RESULT"))
+    assert "**Dataset:** `dataset`" in card
     assert str(tmp_path) not in card
 
     trained = video("--model", "base", "--lora", lora)
