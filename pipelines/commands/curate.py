@@ -104,6 +104,9 @@ def command(
     SPEC is a job's YAML file (see `clipmill spec template`), or - for standard input. FOLDER (or a video, a glob, a
     URL, or a list of videos: .csv .xlsx .txt .m3u .jsonl .parquet ...) is curated with the defaults, and there may
     be several. A job that was stopped is resumed by the same command.
+
+    Exit codes: 0 if the job finished, even if some videos failed (see the report, or `status` in sources/). 1 if the
+    job or all videos failed, 2 if it was refused, 69 without Ray, and 130 if it was interrupted.
     """
     if what is None and not add:
         raise click.UsageError("Missing argument 'SPEC|FOLDER'.")
