@@ -1,11 +1,16 @@
-"""The command's variables that its ranks get on Ray. They otherwise have only those of their node."""
+"""The command's variables that its processes get on Ray. They otherwise have only those of their node."""
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 
+import ray
+from ray.train.v2._internal.constants import ENV_VARS_TO_PROPAGATE
 from torch._inductor.runtime.cache_dir_utils import default_cache_dir
 
 _PREFIXES = ("NCCL_", "TORCH_NCCL_", "TORCHINDUCTOR_")
 _CACHE = "TORCHINDUCTOR_CACHE_DIR"
+_ADDRESS = "RAY_ADDRESS"
 
 
 def forwarded_variables() -> dict[str, str]:
@@ -15,3 +20,20 @@ def forwarded_variables() -> dict[str, str]:
     if variables.get(_CACHE) == default_cache_dir():  # importing torch's compiler has set it, and not the user
         del variables[_CACHE]
     return variables
+
+
+@contextmanager
+def naming_the_cluster() -> Iterator[None]:
+    """Give Ray Train's actors their cluster's address.
+
+    Without it, one of them asks the newest Ray on its machine for the run, and ends the ranks if that is another.
+    """
+    before = os.environ.get(_ADDRESS)
+    ENV_VARS_TO_PROPAGATE.add(_ADDRESS)
+    os.environ[_ADDRESS] = ray.get_runtime_context().gcs_address
+    try:
+        yield
+    finally:
+        del os.environ[_ADDRESS]
+        if before is not None:
+            os.environ[_ADDRESS] = before

@@ -57,6 +57,7 @@ def ray_train(
         from curation.cluster.view import live_nodes
         from model.training.ray_launch._ray_cores import with_cores
         from model.training.ray_launch._ray_driver import Driver
+        from model.training.ray_launch._ray_environment import naming_the_cluster
 
         if gpus is None:
             resources = ray.cluster_resources()
@@ -64,7 +65,8 @@ def ray_train(
         most = most_workers or workers
         config, cores = with_cores(config, live_nodes(), most, gpus=gpus)
         each = {"CPU": float(cores)} | ({"GPU": 1.0} if gpus else {})
-        Driver(config, least=workers, most=most, each=each, retries=retries, stop=stop, measures=measures).run()
+        with naming_the_cluster():
+            Driver(config, least=workers, most=most, each=each, retries=retries, stop=stop, measures=measures).run()
 
 
 def cores_of_a_rank(config: TrainConfig, nodes: Sequence[RayNode], workers: int, *, gpus: bool) -> int:

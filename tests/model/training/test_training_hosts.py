@@ -3,6 +3,8 @@
 import json
 import re
 import shutil
+import signal
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,6 +16,16 @@ from tests.pipelines.firewall import close_other_ports
 from tests.pipelines.hosts import Hosts, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), pytest.mark.xdist_group("hosts")]
+# As after `ray start --head`: it has a dashboard and no token, and is noted as the machine's current cluster.
+OPEN_CLUSTER = """
+import signal, ray
+from ray._private.utils import write_ray_address
+from curation.cluster.connection import start
+start(1, include_dashboard=True)
+write_ray_address(ray.get_runtime_context().gcs_address)
+print("is up", flush=True)
+signal.pause()
+"""
 
 
 @pytest.mark.parametrize("launcher", ["environment", "ray"])
@@ -52,6 +64,22 @@ def test_ranks_name_a_closed_port_and_train_behind_the_documented_firewall(tmp_p
             assert worker.file("/srv/kernels").is_dir(), "torch makes it on a rank that has the command's variable"
             assert list(worker.file("/tmp/ray").glob("session_2*/logs/worker-*.out"))
         assert list(hosts.shared.glob("run/*/checkpoints/step-00000002/__1_*.distcp"))
+
+
+def test_a_run_on_its_own_ray_outlasts_the_start_of_an_open_cluster_on_its_host(tmp_path, shards):
+    with Hosts(tmp_path) as hosts:
+        host = hosts.add("head", RAY_AUTH_MODE="disabled")
+        data = shutil.copytree(shards, hosts.shared / "shards")
+        config = small_run(hosts.shared / "run", data, f"preset: image-to-video-320, steps: 100000, {FEW}")
+        options = ["--ray", "--address", "local", "--workers", 1, "--retries", 0]
+        command = host.start("clipmill", "train", written(hosts.shared, config), *options)
+        command.wait_for("loading the model")
+        host.start("python", "-c", OPEN_CLUSTER).wait_for("is up")
+        time.sleep(10)  # Ray Train looks for its controller every second
+        assert command.poll() is None, command.output
+        command.send_signal(signal.SIGINT)
+        assert command.wait() == 143, command.output
+        assert "saved" in command.output
 
 
 def test_the_link_between_two_hosts_carries_the_counted_bytes_and_the_losses_are_those_of_one_rank(tmp_path, shards):
