@@ -91,7 +91,8 @@ def cluster(address: str | None = None, cpus: int | None = None, attempts: int =
                 knock(_resolved(address))
                 ray.init(address=address, job_config=_job_config(), logging_level=logging.ERROR, log_to_driver=False)
             else:
-                start(cpus or local_cpus(), attempts, include_dashboard=False)
+                # Ray names its default port even without a dashboard, and Ray Train would ask another cluster's there.
+                start(cpus or local_cpus(), attempts, include_dashboard=False, dashboard_port=0)
     except Exception as error:  # Ray raises plain Exception, too, where a process of its own did not come up
         where = f"Ray at {address} cannot be reached" if address else "Ray cannot be started"
         why = _BUSY if TIMED_OUT in str(error) and not address else str(error).partition("\n")[0]
