@@ -86,6 +86,7 @@ def test_a_program_of_the_users_own_with_the_installed_wheel_and_then_score_from
     assert media.clips()["motion_coarse"].null_count == 0
 
 
+@pytest.mark.long
 def test_two_ray_workers_train_to_the_same_bits_as_one_process_and_say_what_went_wrong_as_it_does(
     ray_cluster: Cluster, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -628,6 +628,7 @@ def test_a_confirmed_mark_reaches_later_clips_and_a_merge_where_it_can_be_dismis
         steps.check("p")
 
 
+@pytest.mark.long
 def test_a_clip_that_a_part_keeps_after_the_copy_was_pruned_is_reported_and_a_new_merge_has_it(videos, tmp_path):
     with in_process():
         steps = Sequences(videos, first_datasets(videos, tmp_path / "original"), tmp_path / "copy")
