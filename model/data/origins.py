@@ -31,9 +31,9 @@ def datasets_of(urls: Iterable[str]) -> list[str]:
     """The datasets that hold these shards, or the shards that these latents were made from."""
     found = set[str]()
     for folder in set(map(folder_of, urls)):
-        export = _EXPORT.fullmatch(folder)
-        if export and InputStorage(export[1]).exists("decisions"):
-            found.add(export[1])
+        dataset = dataset_in_path(folder)
+        if dataset and InputStorage(dataset).exists("decisions"):
+            found.add(dataset)
         else:
             found.update(latents_note(folder).get("datasets", ()))
     return sorted(found)

@@ -1,13 +1,10 @@
 """`--address` of the commands that talk to Ray's dashboard."""
 
-import os
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 import click
 from click.core import ParameterSource
 
 from curation.addresses import why_not_dashboard
+from curation.environment import in_environment
 from pipelines.commands.curate import refuse
 
 _VARIABLE = "RAY_API_SERVER_ADDRESS"
@@ -23,17 +20,4 @@ def use_dashboard(address: str) -> None:
         refuse(problem)
     context = click.get_current_context(silent=True)
     if context and context.get_parameter_source("address") is ParameterSource.COMMANDLINE:
-        context.with_resource(_in_environment(address))
-
-
-@contextmanager
-def _in_environment(address: str) -> Iterator[None]:
-    before = os.environ.get(_VARIABLE)
-    os.environ[_VARIABLE] = address
-    try:
-        yield
-    finally:
-        if before is None:
-            del os.environ[_VARIABLE]
-        else:
-            os.environ[_VARIABLE] = before
+        context.with_resource(in_environment(_VARIABLE, address))

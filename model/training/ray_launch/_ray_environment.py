@@ -8,6 +8,8 @@ import ray
 from ray.train.v2._internal.constants import ENV_VARS_TO_PROPAGATE
 from torch._inductor.runtime.cache_dir_utils import default_cache_dir
 
+from curation.environment import in_environment
+
 _PREFIXES = ("NCCL_", "TORCH_NCCL_", "TORCHINDUCTOR_")
 _CACHE = "TORCHINDUCTOR_CACHE_DIR"
 _ADDRESS = "RAY_ADDRESS"
@@ -28,12 +30,6 @@ def naming_the_cluster() -> Iterator[None]:
 
     Without it, one of them asks the newest Ray on its machine for the run, and ends the ranks if that is another.
     """
-    before = os.environ.get(_ADDRESS)
     ENV_VARS_TO_PROPAGATE.add(_ADDRESS)
-    os.environ[_ADDRESS] = ray.get_runtime_context().gcs_address
-    try:
+    with in_environment(_ADDRESS, ray.get_runtime_context().gcs_address):
         yield
-    finally:
-        del os.environ[_ADDRESS]
-        if before is not None:
-            os.environ[_ADDRESS] = before
