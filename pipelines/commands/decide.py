@@ -94,7 +94,7 @@ def _read_rules(path: str) -> Any:
 
 @click.command("decide")
 @click.argument("dataset")
-@click.option("--rules", "path", type=LocalPath(), metavar="FILE", help="Rules as YAML; see below.")
+@click.option("--rules", "path", type=LocalPath(), metavar="FILE", help="Rules as YAML; see above.")
 @click.option("--preset", help=f"Ready-made rules: {', '.join(presets.names())}. --rules adds to them.")
 @click.option("--name", help="What to call the decision [default: the preset's name, or 'default'].")
 @_sampling.options

@@ -27,7 +27,7 @@ _OPTIONS = {
     "caption": click.option(
         "--caption",
         metavar="WHICH",
-        help="merged, short, long, spatial, temporal, none, or a list of your own (.csv, .xlsx ...) "
+        help="source, merged, short, long, spatial, temporal, none, or a list of your own (.csv, .xlsx ...) "
         "[default: the first caption that each clip has].",
     ),
     "caption_template": click.option(
