@@ -26,6 +26,7 @@ from curation.dataset.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards.write import export
+from pipelines.job.status import live
 from pipelines.job.verify import verify
 from pipelines.trainers.run import Order, export_for
 from tests.pipelines.job.in_process import in_process
@@ -187,6 +188,7 @@ def held_tasks(monkeypatch, tmp_path):
             yield results[-1]
 
     monkeypatch.setattr(tasks, "in_threads", holding)
+    monkeypatch.setattr(live, "EVERY_S", 3600)  # the driver's thread would write progress.json while a task is held
     return held
 
 
