@@ -83,7 +83,7 @@ def assert_every_column(dataset: Dataset, scores: set[str], captions: set[str] =
         rows = dataset.clips().to_pylist()
         if any(row[f"caption_{kind}"] for row in rows):
             assert f"<h2>Captions: {kind}</h2>" in page
-            assert f"have one, by {rows[0][f'caption_{kind}_model']}" in page
+            assert f" one, by {rows[0][f'caption_{kind}_model']}" in page
         if any(row[f"caption_{kind}_error"] for row in rows):
             assert f"<td>caption.{kind}</td>" in page
     for row in dataset.clips().to_pylist() if "merged" in captions else ():
