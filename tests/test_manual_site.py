@@ -97,9 +97,9 @@ def test_the_search_finds_a_flag_and_asks_no_other_host(browser, tmp_path):
         try:
             page.goto(origin + "site/index.html")
             page.get_by_role("button", name="Search").click()
-            page.get_by_placeholder("Search").fill("retry-failed")
-            page.locator("a[href*='commands.html'][href$='#clipmill-curate']").click()
-            expect(page.locator("#clipmill-curate")).to_be_in_viewport(timeout=60_000)
+            page.get_by_placeholder("Search").fill("--lpips")  # a rare word, since only ten results are shown at first
+            page.locator("a[href*='commands.html'][href$='#clipmill-evaluate-likeness']").click()
+            expect(page.locator("#clipmill-evaluate-likeness")).to_be_in_viewport(timeout=60_000)
         finally:
             server.shutdown()
     assert not elsewhere
