@@ -41,6 +41,8 @@ def interface(tmp_path_factory: pytest.TempPathFactory) -> Iterator[schemathesis
     app = create_app(jobs, tokens, dashboard=False)
     found = schemathesis.openapi.from_asgi("/api/openapi.json", app, headers=headers)
     found.config.update(headers=headers)
+    rejection = found.config.checks.negative_data_rejection
+    rejection.expected_statuses = [*rejection.expected_statuses, "413"]  # a body over the limit is not parsed
     yield found
     auth._FAILURES = kept
 
@@ -58,6 +60,14 @@ OPERATIONS = [
 ]  # fmt: skip
 
 
+def is_upload_without_inputs(case: schemathesis.Case) -> bool:
+    """Such a job is valid, but OpenAPI cannot say that a query parameter makes a key of the body optional."""
+    if case.query.get("upload") not in (True, "true") or not isinstance(case.body, dict):
+        return False
+    given_input = case.body.get("input", {})
+    return isinstance(given_input, dict) and not given_input.get("uris")
+
+
 @pytest.mark.hypothesis
 @pytest.mark.usefixtures("trainer_in_process")
 @pytest.mark.parametrize(
@@ -72,7 +82,7 @@ def test_the_interface_keeps_to_its_description(
     interface: schemathesis.BaseSchema, method: str, path: str, mode: str
 ) -> None:
     from schemathesis import GenerationMode
-    from schemathesis.specs.openapi.checks import positive_data_acceptance
+    from schemathesis.specs.openapi.checks import negative_data_rejection, positive_data_acceptance
 
     operation = interface[path][method]
 
@@ -81,7 +91,10 @@ def test_the_interface_keeps_to_its_description(
     @examples(EXAMPLES, suppress_health_check=list(HealthCheck))
     def fuzz(case: schemathesis.Case) -> None:
         # A spec may be of the right form and still name what is not there or not allowed: 403 and 422 are right then.
-        case.call_and_validate(excluded_checks=[positive_data_acceptance])
+        excluded = [positive_data_acceptance]
+        if is_upload_without_inputs(case):
+            excluded.append(negative_data_rejection)
+        case.call_and_validate(excluded_checks=excluded)
 
     try:
         fuzz()
