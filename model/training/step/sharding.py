@@ -36,6 +36,7 @@ KEPT = {
     aten._scaled_dot_product_flash_attention_for_cpu.default,
 }
 _MOST_SHAPES = 16  # of a stage: its buckets, of clips and of images
+_ALIGNMENT_BYTES = 64  # of the tensors that PyTorch allocates on CPUs
 
 
 @dataclass(frozen=True)
@@ -125,6 +126,7 @@ def parallelize(
     if mesh.size() == 1 and compute.precision == "fp32":
         network.to(mesh.device_type)
         if exact:
+            _align(p for p in network.parameters() if p not in blocks.unused)
             for unit in blocks.units:
                 unit[0].register_forward_pre_hook(_group_inputs)
         return []
@@ -181,6 +183,16 @@ def forget_gathered(network: nn.Module) -> None:
     for module in network.modules():
         if isinstance(module, FSDPModule):
             module.reshard()
+
+
+def _align(parameters: Iterable[nn.Parameter]) -> None:
+    """Copy the weights that are mapped from a file at an unaligned address.
+
+    FSDP2 computes with aligned copies, and on some CPUs, MKL's products round differently for unaligned operands.
+    """
+    for parameter in parameters:
+        if parameter.is_cpu and parameter.data_ptr() % _ALIGNMENT_BYTES:
+            parameter.data = parameter.data.clone()
 
 
 class _Grouped(torch.autograd.Function):

@@ -33,6 +33,7 @@ from model.training.family import starting_point
 from model.training.run import checked_layout, run
 from model.training.run_file.config_file import ConfigError, render
 from model.training.step.hardware import H100_TFLOPS, Hardware
+from model.training.step.sharding import parallelize
 from model.training.tools.precompute import precompute
 from model.training.tools.preview import preview
 from model.training.tools.validate import validate
@@ -147,6 +148,23 @@ def test_precomputed_latents_train_alike_and_only_with_their_autoencoder(tmp_pat
         assert "PSNR" in preview(each, tmp_path / "preview.html", samples=1).read_text()
     with pytest.raises(Exception, match="latents of another autoencoder"):
         list(validate(wan_run(tmp_path / "other", tmp_path / "cache", newer_wan, stage)))
+
+
+def test_one_rank_computes_with_aligned_weights_as_several_do(tmp_path, shards, wan, monkeypatch):
+    """Only some CPUs round differently without this, so the next test would pass on the others."""
+    offsets = []
+
+    def watched(network, *args, **options):
+        offsets.append({p.data_ptr() % 64 for p in network.parameters()})
+        reductions = parallelize(network, *args, **options)
+        offsets.append({p.data_ptr() % 64 for p in network.parameters()})
+        return reductions
+
+    monkeypatch.setattr("model.training.stage.parallelize", watched)
+    run(wan_run(tmp_path, shards, wan, "name: a, steps: 1, lora: {rank: 4}"))
+    mapped, trained = offsets
+    assert mapped != {0}
+    assert trained == {0}
 
 
 @pytest.mark.xdist_group("ranks")
