@@ -7,15 +7,23 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 PLACE = Path("/tmp/clipmill-released")
 """The same folder on every machine."""
 ARCHIVES = sorted(Path(__file__).parent.glob("*.tar.xz"))
 """One for each release, called by its commit; `tests.released.make_stored` makes them."""
-NEWEST = Path(__file__).with_name("0e0d16a.tar.xz")
+NEWEST = Path(__file__).with_name("a3424b7.tar.xz")
+_WITH_JUMP_CUTS = ("a3424b7",)
 
 SAMPLE = ["image-to-video", "--model", f"{PLACE}/model", "--image", f"{PLACE}/picture.png"]
 SAMPLE += ["--seed", "5", "--steps", "2", "--size", "48x32"]
 """What `clipmill sample` was asked for `sampled/`."""
+
+
+def finds_jump_cuts(request: pytest.FixtureRequest) -> bool:
+    """Say whether the test's release cuts where a square jumps back, which gives its dataset a seventh clip."""
+    return any(commit in request.node.name for commit in _WITH_JUMP_CUTS)
 
 
 @contextmanager

@@ -37,7 +37,7 @@ from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
 from tests.released.stored import ARCHIVES, NEWEST, SAMPLE, unpacked
 
-WITH_ALL_SCORES = ("8d2c42f", "8a73374", "0e0d16a")  # releases after which no default score was added
+WITH_ALL_SCORES = ("8d2c42f", "8a73374", "0e0d16a", "a3424b7")  # releases after which no default score was added
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -153,22 +153,22 @@ def by_name(statistics: Path) -> dict[str, Any]:
     return found
 
 
-def test_a_decision_keeps_the_same_clips_and_its_statistics(place: Path) -> None:
+def test_a_decision_keeps_the_same_clips_and_its_statistics(place: Path, clip_count: int) -> None:
     dataset, statistics = place / "dataset", place / "dataset/statistics/moving.json"
     clipmill("decide", dataset, "--rules", place / "rules.yaml", "--name", "again")
     found = json.loads(clipmill("diff", dataset, "moving", "again", "--json"))
-    assert (found["both"], found["only_first"], found["only_second"]) == (4, 0, 0)
+    assert (found["both"], found["only_first"], found["only_second"]) == (clip_count - 2, 0, 0)
     before = by_name(statistics)
     clipmill("report", dataset, "--decision", "moving")
     now = by_name(statistics)
     assert [key for key in before if not same(before[key], now.get(key))] == []
 
 
-def test_the_dashboard_says_what_other_thresholds_would_keep(place: Path) -> None:
+def test_the_dashboard_says_what_other_thresholds_would_keep(place: Path, clip_count: int) -> None:
     dataset = Registry([str(place / "dataset")]).get("dataset")
     assert dataset is not None
     assert dataset.decisions() == ["default", "moving"]
-    for share, kept in (("0%", 6), ("50%", 3)):
+    for share, kept in (("0%", clip_count), ("50%", clip_count - 3)):
         answer = dataset.what_if(parse_rules({"motion.coarse": {"drop_lowest": share}}))
         assert answer.funnel["steps"][-1]["clips"] == kept
 
@@ -229,7 +229,7 @@ with_service = pytest.mark.parametrize(
 
 
 @with_service
-def test_a_service_shows_its_jobs_and_resumes_them(place: Path) -> None:
+def test_a_service_shows_its_jobs_and_resumes_them(place: Path, clip_count: int) -> None:
     ray = FakeRay()
     jobs = Jobs(str(place / "service/data"), ray, InputPolicy.of([str(place / "films")]))
     http = TestClient(create_app(jobs, None, dashboard=False), base_url="http://127.0.0.1:8080")
@@ -238,8 +238,8 @@ def test_a_service_shows_its_jobs_and_resumes_them(place: Path) -> None:
     assert {name: job["state"] for name, job in found.items()} == states
     assert "no column 'uri'" in found["failed"]["message"]
     progress = http.get("/api/jobs/finished/progress").json()
-    assert (progress["sources_done"], progress["clips"]) == (3, 6)
-    assert "6 clips" in http.get("/api/jobs/finished/logs").text
+    assert (progress["sources_done"], progress["clips"]) == (3, clip_count)
+    assert f"{clip_count} clips" in http.get("/api/jobs/finished/logs").text
     assert http.post("/api/jobs/stopped/resume").json()["state"] == "queued"
     jobs.tick()
     assert http.get("/api/jobs/stopped").json()["state"] == "starting"

@@ -33,9 +33,11 @@ def losses(log: Path) -> list[float]:
     return [json.loads(line)["loss"] for line in log.read_text().splitlines()]
 
 
-def test_a_kept_version_outlasts_an_export_and_loses_only_a_removed_video(place: Path, answers: dict[str, Any]) -> None:
+def test_a_kept_version_outlasts_an_export_and_loses_only_a_removed_video(
+    place: Path, answers: dict[str, Any], clip_count: int
+) -> None:
     dataset, march = place / "dataset", place / "dataset/versions/default/march"
-    assert (len(answers["march"]), len(answers["newest"])) == (6, 3)
+    assert (len(answers["march"]), len(answers["newest"])) == (clip_count, 3)
     holders = run("export", dataset, "--versions")
     assert "march" in holders
     assert str(place / "run") in holders
@@ -45,7 +47,7 @@ def test_a_kept_version_outlasts_an_export_and_loses_only_a_removed_video(place:
 
     run("remove", dataset, "one-shot.mp4", "--yes")
     left = of_shards(march)
-    assert len(left) == 5
+    assert len(left) == clip_count - 1
     assert left == approximately({key: answers["march"][key] for key in left})
     run("export", dataset, "--release", "march")
     assert not march.exists()
