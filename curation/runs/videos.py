@@ -1,7 +1,7 @@
 """The validation videos of a stage, whose folder is `storage`. All functions raise OSError."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -10,6 +10,8 @@ from curation.runs.files import SAMPLES
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 VIDEO_NAME = re.compile(r"step-(?P<step>\d+)-(?P<clip>[^/]*)-(?P<place>\d+)\.mp4")
+_ANY_FILE = re.compile(r"\.?step-\d+-(?P<clip>[^/]*)-\d+\.(mp4|json)(\.\w+)?")
+_NAMED_CHARACTERS = 24  # the end of a clip's key that is in a file's name
 
 
 class Video(NamedTuple):
@@ -41,3 +43,19 @@ def read_videos(storage: Storage, files: Sequence[re.Match[str]]) -> list[Video]
         clip = str(about.get("clip", match["clip"]))
         found.append(Video(match[0], clip, about.get("prompt"), about.get("is_beside_clip", False)))
     return found
+
+
+def files_showing(storage: Storage, clip_ids: Collection[str]) -> list[str]:
+    """Return the videos that were sampled for these clips, their prompts, and what a killed writer has left of them."""
+    ends = {clip_id[-_NAMED_CHARACTERS:] for clip_id in clip_ids}
+    matches = filter(None, map(_ANY_FILE.fullmatch, storage.names(SAMPLES)))
+    return sorted(f"{SAMPLES}/{match[0]}" for match in matches if match["clip"] in ends)
+
+
+def delete_files_showing(storage: Storage, clip_ids: Collection[str]) -> None:
+    """Delete the `files_showing` these clips."""
+    for name in files_showing(storage, clip_ids):
+        if name.endswith((".mp4", ".json")):
+            storage.remove(name)
+        else:
+            storage.remove_tree(name)

@@ -8,7 +8,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from curation.dataset.copies import LATENTS_NOTE
+from curation.dataset.copies import LATENTS_NOTE, note_copy
+from curation.dataset.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.input_storage import InputStorage
 from model.data.shards import DataError, folder_of
@@ -37,6 +38,14 @@ def datasets_of(urls: Iterable[str]) -> list[str]:
         else:
             found.update(latents_note(folder).get("datasets", ()))
     return sorted(found)
+
+
+def note_in_datasets(urls: Iterable[str], place: str) -> None:
+    """Tell the datasets of these shards about a file or folder with copies of their clips, for `clipmill remove`."""
+    with suppress(PermissionError):  # a user may be allowed to read only the shards
+        for dataset in datasets_of(urls):
+            if InputStorage(dataset).exists("decisions"):  # a note of latents can name any folder
+                note_copy(Storage(dataset), place)
 
 
 def dataset_in_path(folder: str) -> str | None:

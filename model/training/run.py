@@ -16,6 +16,7 @@ import torch.distributed as dist
 
 from model.data.buckets import Bucket
 from model.data.faults import is_passing
+from model.data.origins import note_in_datasets
 from model.data.shards import DataError
 from model.data.table import SampleTable
 from model.network._device import available_memory
@@ -196,11 +197,12 @@ def _train_stage(
     if first:
         _check_later(config, number, trainer.family, ranks, free)
     assert trainer.layout is not None
-    footprint = trainer.layout.footprint
+    footprint, data = trainer.layout.footprint, trainer.data
 
     def on_accepted(step: int) -> None:
         attempt.note_layout(footprint)
         on_first_rank(partial(_begin_files, config, number, step), ranks.control)
+        on_first_rank(partial(_note_run, config, stage, data), ranks.control)
 
     has_result = True
     try:
@@ -230,6 +232,14 @@ def _begin_files(config: TrainConfig, number: int, step: int) -> None:
         keep_model(folder, step, family_class(config.model.family).loaded_first(stage))
     write_file(folder.parent / "config.yaml", render(config).encode())
     write_file(folder / UNFINISHED, b"This stage has not written its result yet.\n")
+
+
+def _note_run(config: TrainConfig, stage: StageConfig, data: StageData) -> None:
+    """Note the run in the datasets that it reads, so that `clipmill remove` finds it also without a hold."""
+    tables = [data.table, data.pictures]
+    if config.saving.validate_every:
+        tables.append(clips_to_sample(config.data, stage, data).table)
+    note_in_datasets((url for table in tables for url in table.urls), str(output_folder(config.output)))
 
 
 def _held_out_loss(trainer: StageTrainer) -> HeldOutLoss | None:

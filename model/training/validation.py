@@ -22,10 +22,13 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
+from curation.dataset.storage import Storage
 from curation.moved import former
 from curation.runs.files import SAMPLES
+from curation.runs.videos import delete_files_showing
 from model.data._splits import held_out_folders
 from model.data.dataset import ClipDataset, Source
+from model.data.origins import removed_clips
 from model.data.sample import TrainingSample, signed
 from model.data.selection import Selection, select
 from model.data.shards import DataError
@@ -128,6 +131,7 @@ class Validation:
                     write_video(picture, folder / name, fps=max(1.0, sample.fps))
                 except (VideoFileError, OSError) as error:  # a full disk does not end the run through its samples
                     log.error("%s", error)
+        self._delete_removed()
         everyone: list[Any] = [None] * trainer.ranks.world
         dist.all_gather_object(everyone, scores, group=trainer.ranks.control)
         table = np.array([pair for part in everyone for pair in part])
@@ -137,6 +141,15 @@ class Validation:
             "validation/psnr": float(table[:, 0].mean()),
             "validation/psnr_of_first_frame": float(table[:, 1].mean()),
         }
+
+    def _delete_removed(self) -> None:
+        """Delete the videos of clips that `clipmill remove` has taken out since they were read."""
+        try:
+            removed = removed_clips(sample.shard for sample in self.samples)
+            if own := removed.intersection(sample.key for sample in self.samples):
+                delete_files_showing(Storage(str(self.trainer.folder)), own)
+        except OSError as error:
+            log.error("the validation videos were not checked for removed clips: %s", error)
 
     def _truth(self, sample: TrainingSample) -> Tensor | None:
         return None if sample.frames is None else signed(torch.from_numpy(sample.frames))

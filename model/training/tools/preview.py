@@ -17,6 +17,7 @@ from PIL import Image
 
 from model.data.dataset import ClipDataset
 from model.data.decode import open_picture, whole_frame
+from model.data.origins import note_in_datasets
 from model.data.sample import TrainingSample, signed
 from model.data.shards import MEDIA, member_of
 from model.network._device import default_device
@@ -38,7 +39,7 @@ def preview(config: TrainConfig, output: Path, *, samples: int) -> Path:
         ConfigError, DataError: as `validate`.
     """
     previous: Family | None = None
-    stages = []
+    stages: list[dict[str, Any]] = []
     for stage in config.stages:
         try:
             model = starting_point(config, stage, previous)
@@ -56,6 +57,7 @@ def preview(config: TrainConfig, output: Path, *, samples: int) -> Path:
             previous = model
     page = jinja2.Template((files("model") / "training/tools/preview.html.j2").read_text(), autoescape=True)
     output.parent.mkdir(parents=True, exist_ok=True)
+    note_in_datasets((card["sample"].shard for each in stages for card in each["samples"]), str(output))
     output.write_text(page.render(stages=stages), encoding="utf-8")
     return output
 
