@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 __all__ = ["DETECTORS", "detector", "detector_version"]
 
 DETECTORS = ("cascade", "paper", "transnetv2", "adaptive", "content")
-_CASCADE_VERSION = 6  # of the code around its networks
+_CASCADE_VERSION = 7  # of the code around its networks
 
 
 def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float] | None = None) -> "CutDetector":

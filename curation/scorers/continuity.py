@@ -11,7 +11,7 @@ from curation.scoring.scorer import SOURCE, ClipInput
 class Continuity(BuiltIn):
     stage = SOURCE
     batch = 1
-    version = 5
+    version = 6
     columns = (
         Column(
             "continuity",

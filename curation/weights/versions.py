@@ -10,9 +10,10 @@ HASH_DIGITS = 8
 
 _STILL_VALID = {
     "camera_network": "camera_network+0194e005",
-    "continuity@2": "continuity@5",
-    "continuity@3": "continuity@5",
-    "continuity@4": "continuity@5",
+    "continuity@2": "continuity@6",
+    "continuity@3": "continuity@6",
+    "continuity@4": "continuity@6",
+    "continuity@5": "continuity@6",
     "picture_area@1": "picture_area@3",
     "picture_area@2": "picture_area@3",
     "crop_area@5+979224b2+2c336996": "crop_area@11+979224b2+ada48d64",

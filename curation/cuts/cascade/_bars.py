@@ -11,13 +11,16 @@ _BLURRED = 0.4  # the most of the image's detail that a blurred bar has
 _MIN_BLURRED_PX = 6
 _SAMPLES = 32  # frames in which detail is measured
 _MIN_SIDE = 0.25  # fraction of a side that the image takes at least; 16:9 inside 9:16 takes 0.32
+_MIN_AREA = 0.15  # fraction of the frame; less that moves is a subject before still scenery, not an image between bars
 
 
 def without_bars(thumbs: np.ndarray) -> np.ndarray:
     """Thumbs (N, THUMB_BYTES), without the lines at the sides that stay black or blurred, or never change."""
     brightest, darkest = luma(thumbs).max(0), luma(thumbs).min(0)
     lit = (brightest > _BLACK) & (brightest - darkest > _STEADY)
-    rows, columns = _inside(lit.mean(1) > 0.2), _inside(lit.mean(0) > 0.2)
+    rows, columns = _image(lit)
+    if lit[rows, columns].size < _MIN_AREA * lit.size:
+        rows, columns = _image(brightest > _BLACK)
     if lit[rows, columns].shape == lit.shape:
         some = luma(thumbs[:: max(1, len(thumbs) // _SAMPLES)]).astype(np.float32)
         rows, columns = _sharp_lines(some), _sharp_lines(some.swapaxes(1, 2))
@@ -30,6 +33,11 @@ def without_bars(thumbs: np.ndarray) -> np.ndarray:
         [cv2.resize(each, (WIDTH // 2, HEIGHT // 2)) for each in chroma[:, half_rows, half_columns]],
     )
     return np.hstack([np.reshape(each, (len(thumbs), -1)) for each in planes])
+
+
+def _image(lit: np.ndarray) -> tuple[slice, slice]:
+    """Return the rows and columns between the bars, given the pixels that belong to no bar."""
+    return _inside(lit.mean(1) > 0.2), _inside(lit.mean(0) > 0.2)
 
 
 def _sharp_lines(light: np.ndarray) -> slice:

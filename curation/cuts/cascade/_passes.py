@@ -10,8 +10,8 @@ import numpy as np
 
 from curation.cuts.cascade._block_features import weighted_mean
 from curation.cuts.cascade._tracking import LAGS, Tracks
-from curation.cuts.cascade.judge import PROPOSED, Transition
-from curation.cuts.pairs import HEIGHT, WIDTH, halved, is_grey, luma
+from curation.cuts.cascade.judge import PROPOSED, SURE, Transition
+from curation.cuts.pairs import HEIGHT, WIDTH, halved, is_grey
 
 _PASSES_FPS = (4, 2, 1)  # the fastest comes first, because it locates a change best
 _BESIDE_S = 0.6  # the most of each side that a change is compared with
@@ -22,11 +22,8 @@ _FAINT_ENDS = 1 / 6  # of a candidate's length, on each side
 # A logistic regression on the tuning videos of `cuts`, `cut_sweep` and `single_shots` gave these log odds.
 _PER_CONTRAST, _PER_STEADINESS, _BIAS = 1.2, 2.9, -2.4
 
-_UNCERTAIN, _SAME_COLOURS = 0.75, 0.22  # a probability and a distance; a passing car had up to 0.68 and 0.18
+_SAME_COLOURS = 0.22  # a distance; a passing car had up to 0.18
 _DISSOLVE_SPEED, _WHIP_SPEED = 0.33, 1.2  # uncertain dissolves had up to 0.27, and whips from 1.7
-_SWITCHING_FRAMES = 4  # a fade takes more
-_SAME_BLOCKS = 0.65  # the median correlation; lamps and flashes kept 0.68 and more, and cuts up to 0.42
-_ONE_WAY = 0.9  # the net change of brightness over the absolute one
 
 _UNPROPOSED = -1.9  # log odds of a place that no network has accepted
 _OTHER_COLOURS = 0.38  # the least distance across such a place
@@ -49,38 +46,27 @@ class Content:
         self._rate_fps = rate_fps
         self._followed = {lag: _followed(tracks, lag) for lag in LAGS}
         self._lost = {lag: _lost(tracks, lag) for lag in LAGS}
-        self._in_view, self._motion, self._blocks = tracks.in_view, tracks.motion, tracks.followed
-        self._thumbs, self._is_grey = thumbs, is_grey(thumbs)
+        self._in_view, self._motion = tracks.in_view, tracks.motion
+        self._is_grey = is_grey(thumbs)
 
     def weigh(self, candidate: Transition) -> Transition:
-        """Make a gradual candidate more probable if its two sides are unrelated, and less so if they are not."""
+        """Make a gradual candidate more probable if its two sides are unrelated, and less so if they are not.
+
+        One of which the networks are sure stays so.
+        """
         if candidate.kind == "hard":
             return candidate
         margin = 1 + int(_FAINT_ENDS * (candidate.end - candidate.start))
         before, after = max(0, candidate.start - 1 - margin), min(candidate.end + margin, len(self._colours) - 1)
         weighted = candidate.probability * np.exp(self._log_odds(before, after))
-        return replace(candidate, probability=float(weighted / (weighted + 1 - candidate.probability)))
+        probability = float(weighted / (weighted + 1 - candidate.probability))
+        if candidate.probability >= SURE:
+            probability = max(probability, SURE)
+        return replace(candidate, probability=probability)
 
-    def refutes(self, candidate: Transition) -> bool:
-        """Return whether motion or light explains a candidate."""
-        return self._is_passing_object(candidate) or self._is_switched_light(candidate)
-
-    def _is_switched_light(self, candidate: Transition) -> bool:
-        """Return whether the image quickly becomes brighter or darker and keeps its detail, as under a lamp."""
-        length = candidate.end - candidate.start
-        if length > _SWITCHING_FRAMES:
-            return False
-        lag = min(lag for lag in LAGS if lag >= length + 2)
-        across = slice(candidate.start, candidate.end + 2)
-        keeps_blocks = np.median(self._blocks[lag].correlation[across], axis=1).min() > _SAME_BLOCKS
-        is_followed = self._followed[lag][across].min() > _FOLLOWED  # the blocks that stay may all be graphics
-        before, after = luma(self._thumbs.take([candidate.start - 2, candidate.end + 1], axis=0, mode="clip"))
-        change = after.astype(np.float32) - before
-        return bool(keeps_blocks and is_followed and abs(change.sum()) > _ONE_WAY * np.abs(change).sum())
-
-    def _is_passing_object(self, candidate: Transition) -> bool:
+    def is_passing_object(self, candidate: Transition) -> bool:
         """Return whether an uncertain gradual candidate is motion between equal colours, as when a car passes."""
-        if candidate.kind == "hard" or candidate.probability >= _UNCERTAIN or self._is_grey:
+        if candidate.kind == "hard" or candidate.probability >= SURE or self._is_grey:
             return False
         speed = np.abs(self._motion[candidate.start : candidate.end]).sum(axis=2).mean()
         has_same_colours = self._distance(candidate.start - 2, candidate.end + 1) < _SAME_COLOURS

@@ -19,7 +19,7 @@ from curation.cuts.cascade._jumps import jump_cuts
 from curation.cuts.cascade._passes import Content
 from curation.cuts.cascade._tracking import Tracks
 from curation.cuts.cascade.evidence import evidence
-from curation.cuts.cascade.judge import Transition
+from curation.cuts.cascade.judge import SURE, Transition
 
 _SLOW_FPS = 6.0  # at this rate a dissolve of five seconds is as short as those that the networks were trained on
 _SLOW_FRAMES = 9  # at that rate; shorter transitions are left to the full rate
@@ -46,7 +46,7 @@ def _search(thumbs: np.ndarray, rate_fps: float, min_confidence: float) -> tuple
     content = Content(thumbs, tracks, rate_fps)
     proposed = judge.published().transitions_of(evidence(thumbs, tracks))
     found = verify.without_overlaps([content.weigh(each) for each in verify.published().scored(thumbs, proposed)])
-    found = [each for each in found if not content.refutes(each)]
+    found = [each for each in found if not content.is_passing_object(each)]
     slow = _slow(thumbs, rate_fps)
 
     def sure(candidates: list[Transition]) -> list[Transition]:
@@ -66,7 +66,7 @@ def _search(thumbs: np.ndarray, rate_fps: float, min_confidence: float) -> tuple
     accepted, unsettled = widened(thumbs, sorted(accepted, key=lambda each: each.start), rate_fps)
     accepted, fades = with_fades(thumbs, accepted, rate_fps)
     rejected = [each for each in (*found, *slow, *others) if not _touching(each, accepted)]
-    rejected = [each for each in rejected if not is_explained(thumbs, each)]
+    rejected = [each for each in rejected if each.probability >= SURE or not is_explained(thumbs, each)]
     return accepted, rejected + unsettled + fades
 
 

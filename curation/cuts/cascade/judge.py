@@ -18,6 +18,7 @@ DILATIONS = (1, 2, 4, 8, 16)
 CONTEXT = REACH + 1 + sum(DILATIONS)  # frames on either side that a judgement depends on
 CLIPPED = 6.0  # standard deviations
 PROPOSED = 0.05  # probability from which on a transition is looked at again
+SURE = 0.75  # confidence of both networks from which on no rule may overrule them; a passing car had up to 0.68
 _LONG_FRAMES, _CERTAIN, _INSIDE_LONG = 32, 0.95, 0.8  # the probability falls slowly beyond a long transition
 _MAYBE = 0.3  # of a gradual transition's probability; frames with less divide it from the next one
 

@@ -147,10 +147,8 @@ def test_takes_from_one_fixed_camera_can_be_held_out_even_with_equal_embeddings(
             scene[50:84, 120:200] = frame[::8, ::8]
         write_video(tmp_path / f"take{start}.mp4", take)
     rules = BEST | {"validation_split": {"videos": 1}}
-    # The default detector takes the frozen scenery for bars, and the man who then fills the image for a wipe.
-    hard_cuts_only = {"detector": "content"}
     with in_process():
-        clipmill.curate(sorted(tmp_path.glob("*.mp4")), out, cuts=hard_cuts_only, **JOB)
+        clipmill.curate(sorted(tmp_path.glob("*.mp4")), out, **JOB)
     assert len(kept(out, rules)) == 3
     compare_again(out, embedding=[1.0] * 6, embedding_model="clip_test")
     assert Dataset(out).clips()["duplicate_of"].null_count == 1
