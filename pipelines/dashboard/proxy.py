@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from fastapi import FastAPI
+from fastapi import FastAPI, Request
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -70,6 +70,13 @@ def answer_only_at(app: FastAPI, public: PublicUrl | None) -> None:
 def own_path(scope: Scope) -> str:
     """Return the path of a request without that of the public URL."""
     return str(scope["path"]).removeprefix(scope.get("root_path", ""))
+
+
+def is_at_this_machine(request: Request) -> bool:
+    """Return whether the visitor sits at the server. Through a proxy, everybody only seems to."""
+    if "public_origin" in request.scope:
+        return False
+    return request.client is not None and request.client.host in ("127.0.0.1", "::1")
 
 
 def is_own_origin(scope: Scope, origin: str) -> bool:

@@ -49,7 +49,7 @@ class Destination:
         """The mp4 files in these folders, without the suffix."""
         ls = self.storage.list
         if self.storage.is_local:  # also symbolic links
-            return [f"{each}/{path.stem}" for each in folders for path in sorted((self / each).glob("[!.]*.mp4"))]
+            return [f"{each}/{path.stem}" for each in folders for path in sorted((self.path / each).glob("[!.]*.mp4"))]
         return [f"{each}/{name[:-4]}" for each in folders for name in ls(each) if name.endswith(".mp4")]
 
     def text(self, name: str) -> str | None:

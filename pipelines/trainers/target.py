@@ -181,9 +181,9 @@ class Trainer:
             return "always"
         return "keep" if self.keeps_sound or model is None or model.keeps_audio else "drop"
 
-    def next_step(self, folder: Path | str) -> str:
+    def next_step(self, folder: Path | str | Destination) -> str:
         """`start` for this folder or URL, with every path quoted."""
-        out = Destination(folder)
+        out = folder if isinstance(folder, Destination) else Destination(folder)
 
         def quoted(found: re.Match[str]) -> str:
             path = f"{out}{found[2]}"

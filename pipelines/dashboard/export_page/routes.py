@@ -22,11 +22,13 @@ from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.export_page import _left_out
 from pipelines.dashboard.export_page._choices import Choices, command
+from pipelines.dashboard.export_page._download import Download
 from pipelines.dashboard.export_page._preview import Preview, TooLarge
 from pipelines.dashboard.export_page._writing import Writing
 from pipelines.dashboard.files import check_parts
 from pipelines.dashboard.navigation import navigation
 from pipelines.dashboard.page import head
+from pipelines.dashboard.proxy import is_at_this_machine
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_link
 from pipelines.report import figures
@@ -36,7 +38,6 @@ from pipelines.trainers.plan import NO_CAPTION, NoCaptions
 
 _TILES = 48  # at a time
 _KEPT_PREVIEWS = 4
-_LOOPBACK = ("127.0.0.1", "::1")
 Form = Annotated[Choices, Query()]
 
 
@@ -64,9 +65,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     opened = partial(opened_dataset, registry)
 
     def any_folder(request: Request) -> bool:
-        if "public_origin" in request.scope:  # through a proxy, everybody seems to be at this machine
-            return False
-        return runs_jobs and request.client is not None and request.client.host in _LOOPBACK
+        return runs_jobs and is_at_this_machine(request)
 
     def planned(request: Request, data: OpenDataset, choices: Choices) -> Preview:
         order = choices.order()
@@ -116,6 +115,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         with opened(name) as data:
             try:
                 found = planned(request, data, choices)
+                there = Download(data.dataset, name, found.order, found.folder)
             except NoCaptions:
                 return {"summary": part("no_captions", name, choices.decision)}
             except TooLarge as error:
@@ -139,6 +139,8 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             "size": "x".join(map(str, found.plan.sizing.size)) if found.plan.sizing else "",
             "hasSplits": found.has_splits,
             "folder": str(found.folder),
+            "isWritten": there.holds(found),
+            "afterUnpacking": there.next_step,
             "command": command(found.dataset, found.order, found.folder, found.plan.template is not None),
         }
 
@@ -159,6 +161,15 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 return Response(found.video(found.files[file]), media_type="video/mp4")
             except CannotDecode as error:
                 raise HTTPException(404, f"cannot be read, and will be left out: {error}") from None
+
+    @router.get("/archive")
+    def archive(request: Request, name: str, choices: Form) -> Response:
+        if name in writings and writings[name].is_running:
+            raise HTTPException(409, "an export of this dataset is being written; wait for it")
+        with opened(name) as data:
+            order = choices.order()
+            folder = choices.destination(data.dataset, order, any_folder(request))
+            return Download(data.dataset, name, order, folder).archive()
 
     @router.post("/drop")
     def drop(request: Request, name: str, choices: Form, asked: _Drop) -> dict[str, Any]:

@@ -11,12 +11,12 @@ from fastapi.responses import HTMLResponse, JSONResponse, Response
 from curation.runs.files import SAMPLES
 from curation.runs.videos import VIDEO_NAME, files_by_step, read_videos
 from curation.url_secrets import without_secrets
+from pipelines.dashboard._archive import all_files, tar_of
 from pipelines.dashboard.files import ranged
 from pipelines.dashboard.page import head
 from pipelines.dashboard.registry import Registry, Runs
 from pipelines.dashboard.run_page import _differences
 from pipelines.dashboard.run_page._charts import Charts, latest, series
-from pipelines.dashboard.run_page._download import tar_of
 from pipelines.dashboard.run_page._status import read_status
 from pipelines.dashboard.run_page._step import link_clips, read_step
 from pipelines.dashboard.run_page.folder import RunFolder
@@ -78,6 +78,10 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str, controls: C
         if state and state != found.state and not knows_more:
             found.state, found.detail, found.left_s = state, "", None
         found.detail = detail or found.detail
+        if state:  # a service stops a run by a signal, which its user has never sent
+            found.interruptions = [
+                each._replace(cause=each.cause.removesuffix(", with SIGTERM")) for each in found.interruptions
+            ]
         number = shown.stage.number if shown else 0
         return {
             "state": found.state,
@@ -159,6 +163,7 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str, controls: C
             if (result := run.result(wanted)) is None:
                 raise HTTPException(404, f"the stage {wanted.name} has no finished model")
             folder = f"{name}-{wanted.folder}".replace("/", "-")
-            return tar_of(run.storage.below(f"{wanted.folder}/{result}"), folder)
+            storage = run.storage.below(f"{wanted.folder}/{result}")
+            return tar_of(storage, folder, all_files(storage))
 
     return router

@@ -6,6 +6,7 @@ import io
 import json
 import re
 import shlex
+import tarfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -27,6 +28,7 @@ from pipelines.dashboard.export_page import _preview
 from pipelines.dashboard.export_page.routes import export_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.registry import Registry
+from pipelines.trainers.all import TRAINERS
 from tests.pipelines.dashboard.pages import WAIT_MS, serving_app, watched
 from tests.pipelines.export.long_clips import long_dataset
 
@@ -157,6 +159,9 @@ def test_fixes_and_drops_change_the_export_and_the_command_writes_the_same(page:
     expect_clips(page, 5)
     write(page)
 
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download").click()
+    assert download.value.suggested_filename == "data-my set.tar"
     written = contents(tmp_path / "my set")
     assert sum("x81/" in name for name in written) == 2  # one video, and its caption
     *command, folder = shlex.split(page.locator("#command code").text_content())
@@ -205,6 +210,43 @@ def test_a_caption_that_was_edited_in_the_folder_is_the_one_shown(http: TestClie
         shown = http.get("tiles", params={"key": key}).json()["html"].count("my own words")
         written(http, frames=frames)
         assert shown == sum("my own words" in path.read_text() for path in folder.glob(f"*x{frames}/*.txt")) > 0
+
+
+@pytest.mark.parametrize("trainer", sorted(TRAINERS))
+def test_a_downloaded_export_names_its_files_from_where_it_is_unpacked(
+    http: TestClient, dataset: Path, tmp_path: Path, trainer: str
+) -> None:
+    choices = {"trainer": trainer} | ({} if trainer == "folder" else {"frames": "33", "size": "128x64"})
+    assert not written(http, **choices)["failed"]
+    plan = http.get("plan", params=choices).json()
+    folder, name = Path(plan["folder"]), f"data-{Path(plan['folder']).name}"
+    (folder / "cache").mkdir()
+    (folder / "cache/latents").write_bytes(b"of a trainer that ran on the server")
+    answer = http.get("archive", params=choices)
+    assert int(answer.headers["content-length"]) == len(answer.content)
+    assert str(dataset).encode() not in answer.content
+    with tarfile.open(fileobj=io.BytesIO(answer.content)) as tar:
+        tar.extractall(tmp_path / "home")
+
+    unpacked = tmp_path / "home" / name
+    wanted = {path.relative_to(folder) for path in folder.rglob("[!.]*") if path.is_file()} - {Path("cache/latents")}
+    assert {path.relative_to(unpacked) for path in unpacked.rglob("*") if path.is_file()} == wanted
+    for path in wanted:
+        assert (unpacked / path).read_bytes() == (folder / path).read_bytes().replace(bytes(folder), name.encode())
+    assert name in plan["afterUnpacking"]
+    assert str(dataset) not in plan["afterUnpacking"]
+
+
+def test_only_an_export_that_is_whole_and_allowed_is_downloaded(http: TestClient, dataset: Path) -> None:
+    choices = {"frames": "33", "size": "128x64"}
+    assert not http.get("plan", params=choices).json()["isWritten"]
+    assert "write it first" in http.get("archive", params=choices).text
+    written(http, **choices)
+    assert http.get("plan", params=choices).json()["isWritten"]
+    assert not http.get("plan", params=choices | {"trigger": "ohwx"}).json()["isWritten"]
+    clip_id = min(dataset.glob("exports/*/*/*/*.mp4")).name.partition("-")[0]
+    (dataset / "removed.jsonl").write_text(json.dumps({"clip_ids": [clip_id]}))
+    assert "was taken down" in http.get("archive", params=choices).text
 
 
 def test_among_many_clips_edit_opens_those_of_one_video(http: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -58,7 +58,7 @@ function fitForm() {
 
 function markOutdated() {
   document.body.classList.add("busy");
-  $("write").disabled = true;
+  $("write").disabled = $("download").hidden = true;
   clearTimeout(typingTimer);
   return ++asked;
 }
@@ -93,7 +93,16 @@ function showPlan(tiles) {
   $("command").lastElementChild.textContent = shown.command ?? "";
   $("write").textContent = shown.key ? `Write ${shown.files.toLocaleString("en")} file${shown.files === 1 ? "" : "s"}` : "Write";
   $("write").disabled = !shown.key;
+  showDownload();
   document.body.classList.remove("busy");
+}
+
+// An export that has left out an unreadable clip differs from its plan, so it is offered only right after writing.
+function showDownload() {
+  const isJustWritten = !$("outcome").hidden && !$("outcome").lastElementChild.hidden;
+  $("download").hidden = !shown.key || !(shown.isWritten || isJustWritten);
+  $("download").querySelector("a").href = `${SETTINGS.link}/export/archive?${shown.query}`;
+  $("download").querySelector("code").textContent = shown.afterUnpacking ?? "";
 }
 
 function addTiles(html) {
@@ -111,6 +120,7 @@ async function showMore() {
 
 // Runs an edit of the dataset after the earlier ones, and shows the plan when the last one is done.
 function edit(work) {
+  $("outcome").hidden = true;
   markOutdated();
   edits = edits.then(work).catch(complain);
   const mine = edits;
@@ -164,7 +174,7 @@ function showOutcome(status) {
 }
 
 async function write() {
-  $("write").disabled = $("outcome").hidden = true;
+  $("write").disabled = $("outcome").hidden = $("download").hidden = true;
   try {
     const status = await request("export/write", shown.query, { key: shown.key });
     isWriting = true;
@@ -236,6 +246,7 @@ function start() {
     if ("caption" in target.dataset) caption().catch(complain);
     if (!field) return;
     setField(field, value);
+    $("outcome").hidden = true;
     fields[focus]?.focus();
     refresh();
   };
@@ -244,7 +255,11 @@ function start() {
   $("write").onclick = write;
   $("writing").lastElementChild.onclick = () => request("export/stop", {}, {}).catch(complain);
   $("captioning").lastElementChild.onclick = () => scoring({ action: "stop" }).catch(complain);
-  window.onpageshow = ({ persisted }) => persisted && refresh();  // back from the editor
+  window.onpageshow = ({ persisted }) => {  // back from the editor
+    if (!persisted) return;
+    $("outcome").hidden = true;
+    refresh();
+  };
   refresh();
   request("export/write", {}).then(followWriting).catch(complain);
   scoring().then(followJob).catch(() => {});
