@@ -1,4 +1,4 @@
-"""What the service asks the trainer: one JSON request on standard input, and one JSON answer on standard output.
+"""What the service asks the trainer: each line of standard input is a JSON request, and gets a line as its answer.
 
 It is a process of its own, so the service needs no PyTorch, and can end a check that a run file makes endless.
 """
@@ -6,9 +6,10 @@ It is a process of its own, so the service needs no PyTorch, and can end a check
 import json
 import math
 import os
+import signal
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, redirect_stdout, suppress
+from contextlib import contextmanager, suppress
 from glob import has_magic
 from pathlib import Path
 from typing import Any
@@ -20,7 +21,7 @@ from curation.fetch.allowed_weights import check_weight_files
 from curation.fetch.braces import expand_braces
 from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy
 from model.data.buckets import Bucket
-from model.data.shards import DataError, find_shards, folder_of
+from model.data.shards import DataError, _opened, find_shards, folder_of
 from model.errors import ModelDirectoryError
 from model.training.run_file.config import StageConfig, TrainConfig, compute_of
 from model.training.run_file.config_file import ConfigError, check, check_ranks, parse_config, render
@@ -44,6 +45,8 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
         return {"error": f"{_SOURCE}: {error}", "is_forbidden": True}
     except (ConfigError, DataError, ModelDirectoryError, Forbidden, OSError) as error:
         return {"error": str(error), "is_forbidden": _is_forbidden(error)}
+    finally:
+        _opened.cache_clear()  # the shards may be written again before the next request
 
 
 def _is_forbidden(error: BaseException | None) -> bool:
@@ -206,7 +209,13 @@ def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dic
     return {"text": made.text, "notes": [note, *made.notes]}
 
 
+def _answer_all() -> None:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the service, whose end closes the input
+    with os.fdopen(os.dup(sys.stdout.fileno()), "w") as answers:
+        os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # what a library prints is no answer
+        for line in sys.stdin:
+            print(json.dumps(answer(json.loads(line))), file=answers, flush=True)
+
+
 if __name__ == "__main__":
-    with redirect_stdout(sys.stderr):
-        result = answer(json.load(sys.stdin))
-    json.dump(result, sys.stdout)
+    _answer_all()

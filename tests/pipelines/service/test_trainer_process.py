@@ -1,0 +1,81 @@
+"""The process that answers the form for a run."""
+
+import logging
+import os
+import signal
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+
+from pipelines.service import _trainer
+from pipelines.service.jobs import JobError
+
+# Loading PyTorch for each case would take most of a minute.
+STAND_IN = """
+import json, os, sys, time
+for line in sys.stdin:
+    request = json.loads(line)
+    time.sleep(request.get("sleep_s", 0))
+    print(json.dumps({"pid": os.getpid(), "half": 1 / request.get("by", 2)}), flush=True)
+"""
+
+
+@pytest.fixture(autouse=True)
+def no_process_is_left() -> Iterator[None]:
+    def end_all() -> None:
+        while program := _trainer._idle_program():
+            program.end()
+
+    end_all()
+    yield
+    end_all()
+
+
+@pytest.fixture
+def stand_in(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "stand_in.py").write_text(STAND_IN)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    monkeypatch.setattr(_trainer, "_PROGRAM", "stand_in")
+
+
+def wait_for_end(pid: int) -> None:
+    for _ in range(600):
+        if not psutil.pid_exists(pid) or psutil.Process(pid).status() == psutil.STATUS_ZOMBIE:
+            return
+        time.sleep(0.05)
+    pytest.fail("the process has not ended")
+
+
+def test_the_trainer_answers_one_question_after_another(tmp_path: Path) -> None:
+    programs = set()
+    for name in ("first", "second"):
+        with pytest.raises(JobError, match=name):
+            _trainer.ask_trainer("recipe", dataset=str(tmp_path / name), export="x", hold="", size="tiny", output="o")
+        programs.update(_trainer._idle)
+    assert len(programs) == 1
+
+
+@pytest.mark.usefixtures("stand_in")
+def test_a_process_that_fails_hangs_or_is_killed_is_replaced(monkeypatch: pytest.MonkeyPatch, caplog) -> None:
+    first = _trainer.ask_trainer("check")["pid"]
+    with caplog.at_level(logging.ERROR), pytest.raises(JobError, match="could not check the run"):
+        _trainer.ask_trainer("check", by=0)
+    assert "Traceback" in caplog.text
+    second = _trainer.ask_trainer("check")["pid"]
+    os.kill(second, signal.SIGKILL)
+    wait_for_end(second)
+    assert _trainer.ask_trainer("check")["pid"] not in (first, second)
+    monkeypatch.setattr(_trainer, "_PATIENCE_S", 0.2)
+    with pytest.raises(JobError, match="was not checked within"):
+        _trainer.ask_trainer("check", sleep_s=60)
+    assert _trainer._idle == []
+
+
+@pytest.mark.usefixtures("stand_in")
+def test_an_idle_process_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_trainer, "_IDLE_S", 0.1)
+    wait_for_end(_trainer.ask_trainer("check")["pid"])
+    assert _trainer.ask_trainer("check")["half"] == 0.5
