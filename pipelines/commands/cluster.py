@@ -49,8 +49,9 @@ def cluster_command(cpus: int | None, gpus: int | None, port: int, dashboard_por
 def _run_head(port: int, dashboard_port: int, options: list[str]) -> None:
     for each in (port, dashboard_port):
         if each in PORTS or port == dashboard_port:
+            why = "is reserved" if each in PORTS else "is given twice"
             refuse(
-                f"port {each} is taken: Ray needs two, outside of {_PORT_RANGE}, which its workers use; "
+                f"port {each} {why}: Ray needs two, outside of {_PORT_RANGE}, which its workers use; "
                 "choose others with --port and --dashboard-port"
             )
     for each in (port, dashboard_port):

@@ -22,6 +22,7 @@ from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.ownership import Ownership
 from pipelines.service.pages import pages, run_controls
 from pipelines.service.routes import Fault, api
+from pipelines.service.run_progress import for_a_browser
 from pipelines.service.run_routes import run_api
 from pipelines.service.sample_routes import sample_api
 from pipelines.service.tokens import TokenError, TokenStore
@@ -111,7 +112,8 @@ def _attach_dashboard(app: FastAPI, jobs: Jobs, root_path: str) -> None:
         for run in jobs.list():
             if run.record.kind == "run":
                 detail = f"It {run.waits_for}." if run.waits_for else public(run.record.message or "")
-                listed[run.record.id] = ListedRun(run.output, run.state, detail)
+                state = "stopped" if run.state == "cancelled" else run.state
+                listed[run.record.id] = ListedRun(run.output, state, for_a_browser(detail))
         return listed
 
     attach(

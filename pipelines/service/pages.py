@@ -12,6 +12,7 @@ from fastapi import APIRouter, Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from curation.url_secrets import public
+from pipelines.dashboard.proxy import is_at_this_machine
 from pipelines.service._html import html_page, render
 from pipelines.service.auth import LOCAL, Failures, principal_of
 from pipelines.service.form import SECTION_TITLES, folders, sections
@@ -44,6 +45,7 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
             "titles": SECTION_TITLES,
             "folders": offered,
             "upload_limit": jobs.upload_limit,
+            "is_at_this_machine": is_at_this_machine(request),
         }
         return html_page(request, "jobs", who=who, may_submit=may_submit, login=who is not LOCAL, **form)
 

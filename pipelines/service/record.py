@@ -86,6 +86,16 @@ class Record:
         """The last attempt's id in Ray."""
         return f"clipmill-{self.id}-{self.epoch}-{self.attempt}"
 
+    @property
+    def has_only_scoring_failed(self) -> bool:
+        """Whether the dataset was finished when the scoring began that has failed, such as for lack of a captioner."""
+        if self.ended != "failed" or self.changes is None:
+            return False
+        for turn in reversed(self.history):
+            if turn["ended"] == "succeeded" or turn["action"] in ("curate", "add"):
+                return bool(turn["ended"] == "succeeded")
+        return False
+
     def but(self, **changes: Any) -> "Record":
         """The record with some fields changed."""
         return replace(self, **changes)

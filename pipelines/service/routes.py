@@ -71,6 +71,7 @@ class JobOut(BaseModel):
     gpus: float = Field(default=0.0, description="The GPUs that it needs at least.")
     workers: str | None = Field(default=None, description="Of a run: a number, or LEAST:MOST.")
     reads: list[str] = Field(default=[], description="The jobs and runs whose folders a run reads.")
+    only_scoring_failed: bool = Field(default=False, description="It failed to add scores to a finished dataset.")
 
     @classmethod
     def of(cls, job: Job) -> "JobOut":
@@ -81,6 +82,7 @@ class JobOut(BaseModel):
             cpus=record.cpus, message=public(record.message), ray_id=record.ray_id if record.attempt else None,
             waits_for=job.waits_for, action=record.action, history=[Turn(**public(each)) for each in record.history],
             kind=record.kind, gpus=record.gpus, workers=record.workers, reads=record.reads,
+            only_scoring_failed=record.has_only_scoring_failed,
         )  # fmt: skip
 
 

@@ -1,5 +1,6 @@
 """How far a training run is, as its page reads that from its files."""
 
+import re
 from contextlib import suppress
 
 from pydantic import BaseModel, Field
@@ -40,6 +41,11 @@ def training_of(output: str, *, is_running: bool) -> Training | None:
         loss=current.loss,
         left_s=status.left_s if is_running else None,
     )
+
+
+def for_a_browser(message: str) -> str:
+    """Return a run's last message without the trainer's advice for a terminal."""
+    return re.sub(r"The same command resumes it; \S+ lists every attempt", "The log has the details.", message)
 
 
 def saved_steps(output: str) -> int:

@@ -32,6 +32,7 @@ def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str) -> dict[st
     """
     listed = jobs.list()
     datasets = [job.record.id for job in listed if job.record.kind == "job"]
+    datasets = [name for name in datasets if name == dataset or _has_clips(jobs, name)]
     values: dict[str, Any] = {"datasets": datasets, "copied": None, "name": ""}
     if copy:
         copied = jobs.get_run(copy).record
@@ -51,6 +52,12 @@ def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str) -> dict[st
         "more_runs": len(runs) - len(shown),
         "differing": differing_settings([_settings(jobs, job) for job in shown]),
     }
+
+
+def _has_clips(jobs: Jobs, job: str) -> bool:
+    with suppress(JobError, OSError):  # the page Jobs says what is wrong with it
+        return jobs.progress(job)[1].clips > 0
+    return False
 
 
 def _row(job: Job) -> RunRow:

@@ -254,6 +254,8 @@ class Attempt:
             return
         is_of_host = self._ranks.world > 1 and not failures.is_permanent(error)
         cause = failures.describe(error)
+        if not failures.is_expected(error) and not isinstance(error, failures.CompilerFailed):
+            cause = f"while {self.watch.activity}, {cause}"  # a library's message seldom says what it was used for
         stall = Stall(f"{_who()} failed: {cause}", socket.gethostname()) if is_of_host else Stall(cause)
         _briefly(lambda: self._leave(stall, is_memory=isinstance(error, torch.OutOfMemoryError)))
 

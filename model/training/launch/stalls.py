@@ -93,6 +93,11 @@ class StallWatch:
         is_timed = step_kind in self._step_s
         self._own = self._own._replace(marks=self._own.marks + 1, activity=activity, is_timed=is_timed)
 
+    @property
+    def activity(self) -> str:
+        """What this rank began last."""
+        return self._own.activity
+
     def measured(self, step_kind: Hashable, seconds: float) -> None:
         """Note how long a step took."""
         self._step_s = self._step_s | {step_kind: seconds}

@@ -1,15 +1,19 @@
 """What a Ray Train worker runs."""
 
+import logging
 import os
+import traceback
 from typing import NamedTuple
 
-from model.training.launch.failures import Interrupted, is_permanent
+from model.training.launch.failures import Interrupted, is_expected, is_permanent
 from model.training.output_lock import RUN_ID
 from model.training.ray_launch._ray_backend import worker_stop
 from model.training.ray_launch._ray_mailbox import Link, Stopped
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from model.training.tools.measure import measure_into_output
+
+log = logging.getLogger("clipmill.train")
 
 
 class PermanentError(Exception):
@@ -44,4 +48,6 @@ def run_rank(order: RankOrder) -> None:
         except Exception as error:
             if is_permanent(error):
                 raise PermanentError(error) from None
+            if not is_expected(error):
+                log.error("%s", "".join(traceback.format_exception(error)))
             raise

@@ -11,6 +11,7 @@ const POLL_MS = 2000, NODES_UNFOLDED = 4;
 const ENDED = ["succeeded", "failed", "cancelled"], ACTIVE = ["running", "starting", "stopping"];
 const STATES = [...ACTIVE, "uploading", "queued", "failed", "cancelled", "succeeded"];
 const ACTIONS = {curate: "submitted", add: "videos added", score: "scores added", resume: "resumed", train: "submitted"};
+const LOOPBACK = /^https?:\/\/(127\.[\d.]+|localhost|0\.0\.0\.0|\[::1?\])(:|\/|$)/;
 const ORDERS = {
   newest: (a, b) => (b.job.history[0] ?? b.job).submitted.localeCompare((a.job.history[0] ?? a.job).submitted),
   name: (a, b) => a.job.id.localeCompare(b.job.id, undefined, {numeric: true}),
@@ -202,8 +203,11 @@ function entry(id, isRun) {
   return parts;
 }
 
-function turnWords(turn) {
-  const took = tookSeconds(turn), state = turn.ended ?? turn.state;
+const stateWord = (state, isRun) => isRun && state === "cancelled" ? "stopped" : state;
+const shownState = job => job.only_scoring_failed ? "succeeded" : stateWord(job.state, job.kind === "run");
+
+function turnWords(turn, isRun) {
+  const took = tookSeconds(turn), state = stateWord(turn.ended ?? turn.state, isRun);
   return [`${date(turn.submitted)}: ${ACTIONS[turn.action]}`, took ? `${state} after ${clock(took)}` : state, turn.message].filter(Boolean).join(" · ");
 }
 
@@ -218,7 +222,8 @@ function statusWords(job, progress) {
   const facts = [job.waits_for && `It ${job.waits_for}.`, progress?.stage];
   if (progress?.video_hours_per_hour) facts.push(`${progress.video_hours_per_hour.toFixed(1)} video-hours per hour`);
   if (progress?.stage === "curating" && progress.left_s !== null) facts.push(`about ${clock(progress.left_s)} left`);
-  if (progress?.training?.left_s) facts.push(`about ${clock(progress.training.left_s)} left in this stage`);
+  if (progress?.training?.left_s) facts.push(`about ${clock(progress.training.left_s)} left in this stage, until ${date(Date.now() + 1000 * progress.training.left_s)}`);
+  if (job.only_scoring_failed) return `Its clips can be used as before, but the captions or scores were not added. For the operator: ${job.message}`;
   return [...facts, job.message].filter(Boolean).join(" · ");
 }
 
@@ -254,12 +259,12 @@ function draw(job, progress) {
   const mine = list.dataset.admin === "true" || (list.dataset.may === "true" && job.owner === list.dataset.me);
   const turns = [...job.history, job], took = turns.reduce((sum, turn) => sum + tookSeconds(turn), 0);
   parts.node.className = `job ${job.state}`;
-  parts.state.textContent = job.place ? `queued, no. ${job.place}` : job.state;
-  parts.state.className = `state ${job.state}`;
+  parts.state.textContent = job.place ? `queued, no. ${job.place}` : shownState(job);
+  parts.state.className = `state ${shownState(job)}`;
   parts.sent.textContent = [job.owner, `sent ${date(turns[0].submitted)}`, ended && took && `took ${clock(took)}`].filter(Boolean).join(" · ");
   parts.status.textContent = statusWords(job, progress);
   parts.history.hidden = !job.history.length;
-  parts.history.lastChild.replaceChildren(...turns.map(turn => make("div", turnWords(turn))));
+  parts.history.lastChild.replaceChildren(...turns.map(turn => make("div", turnWords(turn, isRun))));
   if (isRun) drawTraining(parts, job, progress?.training);
   else if (progress) {
     const videos = progress.sources ? `${count(progress.sources_done)} of ${counted(progress.sources, "video")}` : counted(progress.sources_done, "video");
@@ -275,6 +280,7 @@ function draw(job, progress) {
   parts.open.hidden = !isRun && !progress?.sources_done; // without clips its pages say what went wrong
   parts.cancel.hidden = ended || !mine;
   parts.resume.hidden = !ended || job.state === "succeeded" || !mine;
+  parts.resume.textContent = job.only_scoring_failed ? "Try scoring again" : "Resume";
   parts.retry.hidden = !ended || !mine || !progress?.failed;
   parts.remove.hidden = !ended || !mine;
   parts.add.hidden = isRun || !mine || !(ended || job.state === "uploading");
@@ -284,7 +290,7 @@ function draw(job, progress) {
 // Rows are put in again only when their order changes, since that takes the focus from a field in one.
 function arrange() {
   const words = search.value.toLowerCase().split(/\s+/), none = document.getElementById("none");
-  const found = [...shown.values()].filter(({job}) => words.every(word => `${job.id} ${job.owner} ${job.state} ${job.kind === "run" ? "training" : "job"}`.toLowerCase().includes(word)));
+  const found = [...shown.values()].filter(({job}) => words.every(word => `${job.id} ${job.owner} ${job.state} ${shownState(job)} ${job.kind === "run" ? "training" : "job"}`.toLowerCase().includes(word)));
   const nodes = found.sort(ORDERS.newest).sort(ORDERS[sort.value]).map(parts => parts.node);
   if (nodes.length !== list.children.length || nodes.some((node, k) => node !== list.children[k])) list.replaceChildren(...nodes);
   none.hidden = nodes.length > 0;
@@ -351,7 +357,10 @@ async function refreshCluster() {
   if (!cluster) return;
   const {nodes} = cluster, each = document.getElementById("nodes");
   Object.assign(document.getElementById("ray-down"), {hidden: !cluster.message, textContent: cluster.message ?? ""});
-  Object.assign(document.getElementById("ray"), {hidden: !cluster.dashboard, href: cluster.dashboard ?? ""});
+  // The server's loopback address would lead a visitor to their own computer.
+  const ray = document.getElementById("ray");
+  ray.hidden = !cluster.dashboard || (LOOPBACK.test(cluster.dashboard) && ray.dataset.isNear !== "true");
+  if (!ray.hidden) ray.href = cluster.dashboard;
   const aside = new Set(cluster.set_aside.map(each => each.node)).size;
   const totals = [fact(count(nodes.length), nodes.length === 1 ? "node" : "nodes"), loadFact(load(nodes, "cpus"), "CPUs"), loadFact(load(nodes, "gpus"), "GPUs"), fact(count(aside), `${aside === 1 ? "node" : "nodes"} set aside`)];
   document.getElementById("totals").replaceChildren(...nodes.length ? totals : []);

@@ -147,6 +147,14 @@ def test_a_run_that_cannot_read_on_saves_first(tmp_path, shards, monkeypatch, er
     assert is_permanent(raised.value) == permanent
 
 
+def test_an_error_of_a_library_names_the_work_in_which_it_happened(tmp_path, shards, monkeypatch):
+    monkeypatch.setattr(DiffusionLoss, "__call__", lambda *_, **__: torch.zeros(0).reshape(0, -1))
+    with pytest.raises(RuntimeError, match="cannot reshape"):
+        run(config_of(tmp_path, shards))
+    cause = json.loads((tmp_path / "fault.json").read_text())["cause"]
+    assert cause.startswith("while in the forward or backward pass, RuntimeError: cannot reshape")
+
+
 def test_a_stop_does_not_wait_for_a_read_that_is_stuck(tmp_path, shards, monkeypatch):
     stop, is_over = StopRequest(), threading.Event()
     when_reading(monkeypatch, (1, 0), lambda: stop.ask("a test") or is_over.wait())

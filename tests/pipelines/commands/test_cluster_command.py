@@ -124,6 +124,7 @@ def test_ports_that_ray_needs_itself_are_refused_in_one_line(ports: tuple[int, i
     result = CliRunner().invoke(main, ["cluster", "--port", str(ports[0]), "--dashboard-port", str(ports[1])])
     assert (result.exit_code, result.output.count("\n")) == (2, 1)
     assert "Ray needs two, outside of 10002 to 19999" in result.output
+    assert "is taken" not in result.output
 
 
 def test_joining_without_the_token_is_refused_in_one_line_and_makes_none(tmp_path: Path, nobody: str) -> None:

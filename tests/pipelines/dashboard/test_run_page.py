@@ -82,7 +82,9 @@ def test_a_click_near_a_spike_plays_its_clips_and_leads_to_them_in_browse(laptop
     add_batch(run, 2002, {third: 1.0}, folder / "template")
     add_batch(run, 2003, {first: 1.25, second: 98.7}, folder / "template")
     laptop.goto(f"{address}/r/{run.name}")
-    expect(laptop.locator("#summary")).to_contain_text(re.compile(r"running.*4.000 of 5.000.*33 min 20 s", re.S))
+    expect(laptop.locator("#summary")).to_contain_text(
+        re.compile(r"running.*4.000 of 5.000.*33 min 20 s.*until .*\d:\d\d", re.S)
+    )
     expect(laptop.locator("#latest-held-out")).to_have_text("1.18")
     box = laptop.locator("#loss canvas").bounding_box()
     laptop.mouse.click(box["x"] + (52 + box["width"] - 22) / 2 - 3, box["y"] + 150)  # beside the middle of the axis

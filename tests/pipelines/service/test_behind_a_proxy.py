@@ -29,7 +29,7 @@ from tests.pipelines.service.test_service_https import clipmill as command
 from tests.synthetic import make_dataset
 
 pytestmark = pytest.mark.timeout(600)
-LINKS = "[...document.querySelectorAll('a[href]:not(#ray), form[action]')].map(each => each.href ?? each.action)"
+LINKS = "[...document.querySelectorAll('a[href], form[action]')].map(each => each.href ?? each.action)"
 
 
 @pytest.fixture(scope="module")
@@ -113,7 +113,7 @@ def test_the_owner_stops_and_resumes_a_run_on_its_page(served: Proxied, browser:
         expect(page.locator("#run-file")).to_contain_text("https://example.org/0.tar")
         expect(page.locator("#run-file")).not_to_contain_text("secret")
         page.get_by_role("button", name="Stop").click()
-        expect(state).to_have_text("cancelled")
+        expect(state).to_have_text("stopped")
         expect(page.locator("#summary")).to_contain_text("stopped by submit")
         page.get_by_role("button", name="Resume").click()
         expect(state).to_have_text("starting")

@@ -13,6 +13,7 @@ import pytest
 
 from curation.fetch.input_policy import InputPolicy
 from pipelines.catalog.decisions.files import decide
+from pipelines.spec.changes import Scoring
 from tests.pipelines.service.stepped_service import LOCAL, Service, refused
 from tests.released.list_names import routes_of
 from tests.synthetic import make_dataset
@@ -204,3 +205,21 @@ def test_a_jobs_weights_must_be_among_the_inputs(service: Service, weights: str)
         (folder / weights / "model.safetensors.index.json").write_text(json.dumps(index))
     models = {"roles": {"caption_short": "transformers"}, "captioner": {"model": str(folder / weights)}}
     refused(service.submit("captions", models=models), 403, "not below any of the inputs")
+
+
+def test_captions_that_cannot_be_added_are_told_from_a_failed_dataset(service: Service) -> None:
+    def ends(job: str, *fate: object) -> tuple[str, bool]:
+        service.jobs.tick()
+        service.ray.set(job, *fate)
+        service.jobs.tick()
+        found = service.http.get(f"/api/jobs/{job}").json()
+        return found["state"], found["only_scoring_failed"]
+
+    for job, first in (("whole", ("SUCCEEDED", 0)), ("broken", ("FAILED", 2))):
+        service.submit(job)
+        assert not ends(job, *first)[1]
+        service.jobs.score(job, Scoring(()))
+        assert ends(job, "FAILED", 2) == ("failed", job == "whole")
+    service.jobs.resume("whole")
+    assert ends("whole", "FAILED", 2) == ("failed", True)
+    assert "<option>whole</option>" not in service.http.get("/train").text, "it has no clips"

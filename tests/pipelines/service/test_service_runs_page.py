@@ -58,5 +58,6 @@ def test_a_recipe_is_edited_checked_and_queued(tmp_path: Path, browser: Browser)
         run.get_by_role("button", name="Stop").click()
         expect(run.get_by_role("button", name="Resume")).to_be_visible(timeout=PATIENCE_MS)
         expect(run).to_contain_text("stopped by local")
+        expect(run.locator(".state")).to_have_text("stopped")
         expect(run.get_by_role("button", name="Add videos")).to_be_hidden()
         assert not faults

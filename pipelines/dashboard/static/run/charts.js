@@ -9,6 +9,7 @@ let echarts;
 const SNAP_PX = 8;
 const FEW_POINTS = 60;
 export const number = (value) => String(Number(value.toPrecision(3)));
+const tick = (value) => String(Number(value.toPrecision(6))); // they are round numbers, which can differ in a late digit
 const percent = (value) => `${number(100 * value)} %`;
 const SMALL = {
   samples_per_s: { title: "Throughput, samples a second" },
@@ -90,7 +91,7 @@ function draw(box, lines, view, { peaks = [], format = number, isLog = false, ha
     brush: { toolbox: [], xAxisIndex: 0 },
     toolbox: { show: false },
     xAxis: { type: "value", min: view.first, max: view.last, minInterval: 1, axisLabel: { ...text, hideOverlap: true, showMaxLabel: false }, axisLine: rule, splitLine: { show: false } },
-    yAxis: { ...scale, splitNumber: hasLegend ? 5 : 3, axisLabel: { ...text, formatter: format, showMinLabel: !scale.min, showMaxLabel: !scale.max }, axisLine: { show: false }, splitLine: rule },
+    yAxis: { ...scale, splitNumber: hasLegend ? 5 : 3, axisLabel: { ...text, formatter: format === number ? tick : format, showMinLabel: !scale.min, showMaxLabel: !scale.max }, axisLine: { show: false }, splitLine: rule },
     series: [...lines, marks(view)],
   }, { replaceMerge: ["series", "yAxis"] });
   if (matchMedia("(pointer: fine)").matches) { // a finger has to scroll the page

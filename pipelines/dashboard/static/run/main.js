@@ -37,7 +37,7 @@ async function update(isCurrent) {
   status = found;
   fill("summary", status.summary);
   fill("interruptions", status.interruptions);
-  for (const time of document.querySelectorAll("time")) time.textContent = new Date(1000 * time.dataset.at).toLocaleString();
+  showTimes();
   showLatest();
   $("learning").hidden = $("step").hidden = !status.stage;
   $("step-number").max = status.step;
@@ -67,6 +67,15 @@ async function updateData({ stage, other }, isCurrent) {
   dataKey = key;
   fill("data", found.data);
   fill("differences", found.differences);
+}
+
+// In the visitor's own time zone.
+function showTimes() {
+  for (const time of document.querySelectorAll("time[data-at]")) time.textContent = new Date(1000 * time.dataset.at).toLocaleString();
+  for (const time of document.querySelectorAll("time[data-in]")) {
+    const end = new Date(Date.now() + 1000 * time.dataset.in), isToday = end.toDateString() === new Date().toDateString();
+    time.textContent = end.toLocaleString([], { timeStyle: "short", ...(!isToday && { dateStyle: "medium" }) });
+  }
 }
 
 function showLatest() {
