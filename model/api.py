@@ -15,12 +15,12 @@ import torch
 import yaml
 from torch import Tensor
 
+from model._device import default_device
 from model.data.loader import load_batches
 from model.data.sample import TrainingSample
 from model.errors import SamplingError
 from model.families.wan.directory import is_wan, usual_shape
 from model.families.wan.model import GUIDANCE, STEPS, WanModel
-from model.network._device import default_device
 from model.tasks import ImageToVideo, TextToVideo, VideoModel
 from model.tasks.camera_lora import LoraAdapters
 from model.training.run import run as run_stages

@@ -33,8 +33,8 @@ FOLDERS = {
     "_source_files scoring source writer process preload preload_text",
     "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS} {COMPATIBILITY}",
     "model": (
-        "errors permissions network conditioning diffusion data video_io tasks training families evaluation world "
-        "api commands"
+        "errors permissions _device _autoencoder network conditioning diffusion data video_io tasks training families "
+        "evaluation world api commands"
     ),
     "clipmill": "",
 }
@@ -52,7 +52,8 @@ OF_NO_MODEL = (
     "model.errors",
     "model.permissions",
     "model.video_io",
-    "model.network._device",
+    "model._device",
+    "model._autoencoder",
 )
 OF_NO_MODEL += ("model.conditioning.motion",)  # turns a dataset's scores into whole numbers
 """All of `model` that the trainer's engine may import."""
@@ -194,6 +195,13 @@ def test_the_trainers_engine_imports_no_network_loss_or_task() -> None:
     engine = [name for name in modules() if is_inside(name, "model.training")]
     of_model = [(name, other) for name in engine for other in imported(name) if is_inside(other, "model")]
     assert not [(name, other) for name, other in of_model if not any(is_inside(other, each) for each in OF_NO_MODEL)]
+
+
+def test_importing_the_trainers_engine_loads_no_network() -> None:
+    program = "import sys, model.training.run; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True, capture_output=True, text=True)
+    of_models = ("model.network", "model.tasks", "model.families", "model.conditioning.latents", "diffusers")
+    assert not [name for name in loaded.stdout.split() if name.startswith(of_models)]
 
 
 def module_attributes(tree: ast.AST) -> set[str]:

@@ -91,11 +91,11 @@ def fvd_command(
     Lower is better. It falls with the number of videos, so compare numbers of the same --max, --frames, --fps and
     --fit only; publications use 2,048 videos or more.
     """
+    from model._device import default_device
     from model.data.shards import DataError
     from model.evaluation.fvd import frechet_distance, gather
     from model.evaluation.i3d import WEIGHTS, load_i3d
     from model.evaluation.videos import Video, find_videos, first_frames
-    from model.network._device import default_device
 
     with _explained():
         network = load_i3d(device or str(default_device()))
@@ -177,9 +177,9 @@ def likeness_command(
     Means over videos of the means over frames. Sizes and numbers of frames must agree. Equal frames have an infinite
     PSNR, `null` in JSON.
     """
+    from model._device import default_device
     from model.evaluation.likeness import Metric, load_clip, load_lpips, psnr
     from model.evaluation.videos import by_name, find_videos, first_frames
-    from model.network._device import default_device
 
     with _explained():
         metrics: dict[str, Metric] = {"psnr_db": psnr}

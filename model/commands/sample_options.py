@@ -15,7 +15,7 @@ import torch
 
 from curation import gpu as _gpu
 from curation.fetch.path_option import LocalPath
-from model.network._device import UnusableGpu
+from model._device import UnusableGpu
 from model.tasks._published import how_to_download
 from model.tasks.description import GUIDERS
 

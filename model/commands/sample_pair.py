@@ -28,9 +28,9 @@ def write_pair(folder: str) -> str | None:
 def _write_pair(folder: Path, order: SampleOrder) -> None:
     import torch
 
+    from model._device import default_device
     from model.api import sample
     from model.errors import SamplingError
-    from model.network._device import default_device
     from model.training.run import stage_folder
     from model.training.run_file.config_file import load_config
     from model.training.run_file.untrusted import check_model_files

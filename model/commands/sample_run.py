@@ -13,10 +13,10 @@ import torch
 from torch import Tensor
 
 from curation.plural import plural
+from model._device import default_device
 from model.commands.sample_options import DTYPES, SharedOptions
 from model.data.selection import MOSTLY_KEPT
 from model.families.wan.directory import is_wan
-from model.network._device import default_device
 from model.network.activation_memory import available_memory, sampling_at_least
 from model.tasks.camera_lora import LoraAdapters
 from model.tasks.preview import StepSheet

@@ -7,11 +7,11 @@ import torch
 from click.core import ParameterSource
 from torch import Tensor
 
+from model._device import default_device
 from model.commands.sample_options import DTYPES, SharedOptions
 from model.commands.sample_run import Writer
 from model.families.wan.directory import ClipShape, check_covered, usual_shape
 from model.families.wan.model import GUIDANCE, STEPS, WanModel
-from model.network._device import default_device
 from model.tasks.sampling import Progress
 from model.video_io import check_writable, format_of
 

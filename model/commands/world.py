@@ -57,7 +57,7 @@ def judge_command(config: str, output: Path, repeats: int, seed: int) -> None:
 
     A tracker checks color, shape and direction. Each video is also compared with the training clips.
     """
-    from model.network._device import default_device
+    from model._device import default_device
     from model.tasks.video_model import VideoModel
     from model.training.export import MODEL
     from model.training.run import stage_folder

@@ -5,7 +5,7 @@ from dataclasses import dataclass, fields, replace
 import torch
 from torch import Tensor
 
-from model.network._device import to_device
+from model._device import to_device
 
 
 class ConditioningError(ValueError):

@@ -5,29 +5,13 @@ Two conventions of the published models, easy to get wrong:
 - the latents of a conditioning frame are the *mode* of the posterior and are *not* multiplied by it.
 """
 
-from typing import Any, Protocol
+from typing import Any
 
 import torch
 from torch import Tensor, nn
 
+from model._autoencoder import Autoencoder as Autoencoder
 from model.conditioning._temporal_decoder import decode_clip
-
-
-class Autoencoder(Protocol):
-    """First stage. `factor` is H / h, `channels` the number of latent channels, `kind` the name in clipmill.json."""
-
-    kind: str
-    factor: int
-    channels: int
-    scaling_factor: float
-
-    def encode(self, frames: Tensor, *, sample: bool = False, generator: torch.Generator | None = None) -> Tensor:
-        """Frames (N, 3, H, W) on [-1, 1] -> unscaled latents (N, C, h, w): the posterior's mode, or a sample of it."""
-        ...
-
-    def decode(self, latents: Tensor, *, num_frames: int = 1) -> Tensor:
-        """Unscaled latents (N, C, h, w) -> frames (N, 3, H, W); N is a multiple of num_frames consecutive frames."""
-        ...
 
 
 class KLAutoencoder(nn.Module):

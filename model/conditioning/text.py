@@ -16,7 +16,7 @@ from typing import Any, Protocol
 import torch
 from torch import Tensor, nn
 
-from model.network._device import to_device
+from model._device import to_device
 
 
 class TextEncoder(Protocol):

@@ -19,7 +19,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from curation.plural import plural
-from model.conditioning.latents import Autoencoder
+from model._autoencoder import Autoencoder
 from model.data.buckets import Bucket
 from model.data.decode import CannotRead
 from model.data.sample import TrainingSample

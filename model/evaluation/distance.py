@@ -16,10 +16,10 @@ import torch
 
 from curation.scorers.embedding.conse import _efficientnet_lite0
 from curation.weights.packaged import EFFICIENTNET_LITE0, WeightsUnavailable
+from model._device import default_device
 from model.evaluation.errors import EvaluationError
 from model.evaluation.fvd import frechet_distance, gather
 from model.evaluation.i3d import load_i3d
-from model.network._device import default_device
 
 FVD, FRAMES = "fvd", "frame_distance"
 _I3D_FRAMES = 10

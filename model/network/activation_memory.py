@@ -15,8 +15,8 @@ from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 
 from curation.weights.unfilled import Unfilled
+from model._device import available_memory as available_memory
 
-from ._device import available_memory as available_memory
 from .unet import VideoUNet
 from .unet_config import UNetConfig
 

@@ -8,9 +8,9 @@ the network is told.
 import torch
 from torch import Tensor
 
+from model._device import to_device
 from model.conditioning.conditioning import Conditioning
 from model.conditioning.vector import Scalars, vector_ids
-from model.network._device import to_device
 from model.tasks.sampling import (
     Progress,
     SamplingOptions,

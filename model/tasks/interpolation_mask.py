@@ -8,7 +8,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from model.network._device import to_device
+from model._device import to_device
 
 
 class MaskEmbedding(nn.Module):

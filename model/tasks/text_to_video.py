@@ -10,10 +10,10 @@ from collections.abc import Sequence
 import torch
 from torch import Tensor
 
+from model._device import to_device
 from model.conditioning.conditioning import Conditioning
 from model.conditioning.text import context_length_of, warn_of_cut_prompts
 from model.conditioning.vector import Scalars, vector_ids
-from model.network._device import to_device
 from model.tasks.sampling import (
     Progress,
     SamplingOptions,

@@ -14,12 +14,12 @@ from typing import Any
 import torch
 import torch.distributed as dist
 
+from model._device import available_memory
 from model.data.buckets import Bucket
 from model.data.faults import is_passing
 from model.data.origins import note_in_datasets
 from model.data.shards import DataError
 from model.data.table import SampleTable
-from model.network._device import available_memory
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder, is_there, output_folder, remove_files, write_file
 from model.training.checkpoints.manifest import (

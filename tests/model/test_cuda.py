@@ -18,13 +18,13 @@ from torch import nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 
 from curation import gpu as _gpu
+from model._device import default_device
 from model.commands.trial import run_command
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample
 from model.diffusion.loss import DiffusionLoss
 from model.families.svd.encode import Encoder
 from model.network import attention
-from model.network._device import default_device
 from model.tasks import VideoModel
 from model.tasks.random_model import tiny_random_model
 from model.training.checkpoints.checkpoint import _own_copies

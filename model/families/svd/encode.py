@@ -16,6 +16,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from model._device import to_device
 from model.conditioning.conditioning import Conditioning, drop
 from model.conditioning.latents import KLAutoencoder
 from model.conditioning.motion import DEFAULT, UNSCORED_BUCKET, MotionBuckets
@@ -24,7 +25,6 @@ from model.data.latents import latent_mask, posterior
 from model.data.randomness import Purpose, Streams
 from model.data.sample import TrainingSample, signed
 from model.diffusion.noise import LogNormal
-from model.network._device import to_device
 from model.tasks import image_to_video, interpolation, text_to_video
 from model.tasks.orbit import FPS, MOTION_BUCKET
 from model.tasks.video_model import VideoModel

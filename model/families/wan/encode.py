@@ -10,6 +10,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from model._device import to_device
 from model.data.buckets import Bucket
 from model.data.latents import latent_mask
 from model.data.randomness import Purpose, Streams
@@ -17,7 +18,6 @@ from model.data.sample import TrainingSample, signed
 from model.families.wan.autoencoder import WanAutoencoder
 from model.families.wan.directory import FRAMES_PER_LATENT
 from model.families.wan.model import WanModel, dtype_of
-from model.network._device import to_device
 from model.training.run_file.config import StageConfig
 from model.training.step.encoding import frozen, noise_levels, tensors_of
 

@@ -11,7 +11,7 @@ from datetime import timedelta
 import torch
 import torch.distributed as dist
 
-from model.network._device import default_device
+from model._device import default_device
 from model.training._groups import Ranks, forget_groups
 from model.training.launch._rdma import allow_locked_memory
 from model.training.launch.gloo import allow_many_sockets, listen_for_ranks

@@ -11,11 +11,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from model._device import to_device
 from model.data.buckets import Bucket
 from model.data.randomness import Purpose, Streams
 from model.data.sample import TrainingSample, signed
 from model.data.transfer import Preparation
-from model.network._device import to_device
 from model.training.run_file.config import StageConfig
 
 

@@ -31,6 +31,7 @@ from curation.dataset import shard_summary
 from curation.dataset.copies import LATENTS_NOTE, clips_in_latents, note_copy
 from curation.dataset.storage import Storage
 from curation.plural import agreeing, plural
+from model._device import default_device
 from model.data.dataset import ClipDataset
 from model.data.latents import Autoencoder, autoencoder_hash, latent_mask, pack_latents, posterior
 from model.data.origins import datasets_of, latents_note
@@ -50,7 +51,6 @@ from model.data.shards import (
     scan_tar,
     write_index,
 )
-from model.network._device import default_device
 from model.training.family import starting_point
 from model.training.reports.held_out import fixed_reader, source_of
 from model.training.reports.metrics import with_progress

@@ -15,12 +15,12 @@ import numpy as np
 import torch
 from PIL import Image
 
+from model._device import default_device
 from model.data.dataset import ClipDataset
 from model.data.decode import open_picture, whole_frame
 from model.data.origins import note_in_datasets
 from model.data.sample import TrainingSample, signed
 from model.data.shards import MEDIA, member_of
-from model.network._device import default_device
 from model.training.family import Family, starting_point
 from model.training.reports.metrics import with_progress
 from model.training.run import checked_data

@@ -9,8 +9,8 @@ import torch
 
 from curation.machine import cpu_count
 from curation.plural import agreeing, plural
+from model._device import available_memory, default_device
 from model.data.shards import DataError
-from model.network._device import available_memory, default_device
 from model.training.family import Family, starting_point
 from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.metrics import peak_tflops
