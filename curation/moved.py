@@ -92,6 +92,7 @@ MOVED = {
     "curation.schema": "curation.dataset.schema",
     "curation.score_columns": "curation.decisions.score_columns",
     "curation.score_table": "curation.decisions.score_table",
+    "curation.scorers.evidence": "curation._released.evidence",
     "curation.scores": "curation.scorers",
     "curation.scores.aesthetic": "curation.scorers.aesthetic.heads",
     "curation.scores.batched_motion": "curation.scorers.learned_flow.batched_motion",

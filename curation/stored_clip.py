@@ -11,14 +11,13 @@ from typing import Any
 
 import numpy as np
 
-from curation.clips.correction import CORRECTION, JOB_FINDINGS, MANUAL_CROP, WHOLE_FRAME
+from curation.clips.correction import CORRECTION, MANUAL_CROP, WHOLE_FRAME
 from curation.clips.delivery import plan_delivery
 from curation.clips.join import joined
 from curation.clips.render import render
-from curation.cuts.continuity import continuity, possible_cuts
+from curation.cuts.continuity import possible_cuts
 from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode
-from curation.scoring.scorer import LumaFrames
 from curation.source import KEY_SHORT_SIDE_PX, MOTION_FPS, SMALL_SHORT_SIDE_PX, SharedFrameScorers, SourceSettings
 from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
@@ -59,13 +58,8 @@ class StoredClipStage:
                 pictures = dict(frames.full(keys, short_side_px=KEY_SHORT_SIDE_PX)) if keys else {}
                 if all(pts in pictures for pts in keys):
                     clip.frames = [pictures[pts] for pts in keys]
-                clip.luma, clip.source = LumaFrames(*luma.frames()), {"timing": luma.timing(), "lines": luma.lines()}
-                if job_findings:
-                    clip.source |= {JOB_FINDINGS: job_findings}
-                if self._trims_cuts(clip.row):
-                    cuts = possible_cuts(info)
-                    clip.source |= {"candidates": cuts, "continuity": continuity(cuts, 0, info.frames)}
-                clip.rough = luma.key_frames() if chosen.rough_key_frames else []
+                candidates = possible_cuts(info) if self._trims_cuts(clip.row) else None
+                self._scorers.add_frames(clip, luma, candidates, job_findings=job_findings)
                 self._scorers.score(clip, info, frames, grid, int(info.pts[0]))
         except CannotDecode as error:
             self._scorers.fail(clip, error.reason)

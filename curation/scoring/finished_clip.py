@@ -1,5 +1,6 @@
 """A clip on its way from the cut through the scoring stages to the writer."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -51,7 +52,7 @@ class FinishedClip:
     small: tuple[np.ndarray, np.ndarray] | None = None
     cropped: Cropped | None = None
     luma: LumaFrames | None = field(default=None, repr=False, compare=False)
-    source: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    source: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     rough: list[np.ndarray] = field(default_factory=list)
 
     @property

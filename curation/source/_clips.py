@@ -1,6 +1,7 @@
 """The second half of a source's way: planned clips are cut and scored, and come out in segments."""
 
-from collections.abc import Generator, Iterator, Sequence
+import math
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -15,7 +16,6 @@ from curation.clips.delivery import DISTINCT_FRAMES, MAX_LOSS, plan_delivery
 from curation.clips.remaining import StoredClip
 from curation.clips.spans import Spans, disjoint
 from curation.clips.validate import failure_of
-from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut
 from curation.cuts.ranges import Range
 from curation.dataset.entries import Entry
@@ -25,6 +25,7 @@ from curation.dataset.steps import Steps
 from curation.decisions.gates import apply_gates
 from curation.errors import CannotDecode
 from curation.scorers.built_in import with_first_versions
+from curation.scorers.frames import ClipFrames
 from curation.scorers.overlays.overlays import SourceLayout
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.plan import Task, only
@@ -175,13 +176,9 @@ class _ClipMaker:
             middle = pictures.get(_middle_pts(info, clip))
             thumbnail = preview or (b"" if middle is None else _thumbnail(middle))
             scored = FinishedClip(row, clip.data, thumbnail, shown if len(shown) >= len(keys) else [])
-            scored.luma, scored.source = LumaFrames(*luma.frames()), {"layout": layout, "timing": luma.timing()}
-            scored.source["lines"] = luma.lines()
-            scored.source["after_s"] = info.duration_s - row["start_s"] - row["duration_s"]
-            scored.rough = luma.key_frames() if chosen.rough_key_frames else []
-            if candidates is not None:
-                scored.source["continuity"] = continuity(candidates, clip.span.start_frame, clip.span.end_frame)
-                scored.source["candidates"] = _in_clip(candidates, clip.span, luma)
+            inside = None if candidates is None else _in_clip(candidates, clip.span, luma)
+            after_s = info.duration_s - row["start_s"] - row["duration_s"]
+            self._scorers.add_frames(scored, luma, inside, layout=layout, after_s=after_s)
             self._scorers.score(scored, info, frames, grid, clip.span.start_pts, broken)
             _move_thumbnail_into_range(scored)
             _note_distinct_frames(scored, luma)
@@ -205,6 +202,32 @@ class SharedFrameScorers:
         self._after_crop = [runner for runner in runners if runner.sees_crop]
         self.need_frames = settings.small_frames or any(task.frames or task.scorer.needs_luma for task in tasks)
 
+    def add_frames(
+        self,
+        clip: FinishedClip,
+        luma: ClipLuma,
+        candidates: Sequence[Cut] | None,
+        *,
+        layout: SourceLayout | None = None,
+        after_s: float = math.inf,
+        job_findings: Mapping[str, Any] | None = None,
+    ) -> None:
+        """Give a clip its decoded luma frames, before it is scored. See `ClipFrames` for the arguments."""
+        clip.luma = LumaFrames(*luma.frames())
+        clip.rough = luma.key_frames() if self._settings.rough_key_frames else []
+        clip.source = ClipFrames(
+            *clip.luma,
+            luma.timing(),
+            dict(clip.row),
+            clip.data,
+            lines=luma.lines(),
+            layout=layout,
+            candidates=candidates,
+            job_findings=job_findings or {},
+            min_s=self._settings.min_s,
+            after_s=after_s,
+        )
+
     def score(
         self,
         clip: FinishedClip,
@@ -222,7 +245,6 @@ class SharedFrameScorers:
                 used, small = frames.small(grid)
                 exact = info.exact.pts[np.searchsorted(info.pts, [start_pts, *used])]
                 clip.small = small, (exact[1:] - exact[0]) * float(info.exact.time_base)
-            clip.source["min_s"] = self._settings.min_s
             for runner in self._before_crop:
                 runner.run([clip])
             self._crop(clip)

@@ -34,13 +34,18 @@ def sample_luma(
     data: bytes | memoryview, numbers: NDArray[np.int64] | None = None
 ) -> tuple[NDArray[np.uint8], NDArray[np.uint8]]:
     """`ClipLuma.frames` of a clip, or of only its frames with these numbers. Raises CannotDecode."""
+    return decoded_luma(data, numbers).frames()
+
+
+def decoded_luma(data: bytes | memoryview, numbers: NDArray[np.int64] | None = None) -> ClipLuma:
+    """Decode the luma frames of a clip, or only those with these numbers. Raises CannotDecode."""
     with probed(data) as info:
         frames = FilmFrames(info)
         shown = np.arange(info.frames) if numbers is None else np.minimum(numbers, info.frames - 1)
         luma = ClipLuma(info, shown, frames.grid(2.0) if numbers is None else info.pts[shown])
         with collecting(frames, [luma]):
             frames.prefetch(info.pts[:0], [], None)
-    return luma.frames()
+    return luma
 
 
 def sample_clip(

@@ -63,11 +63,12 @@ class Damage(Revised):
 
     def _score(self, clip: ClipInput) -> dict[str, float]:
         from curation.scorers.damage import _measures as measures
-        from curation.scorers.evidence import evidence_of
+        from curation.scorers.frames import frames_of
         from curation.scorers.overlays.bars import evenly
+        from curation.video.clip_frames import decoded_luma
 
-        seen = evidence_of(clip)
-        rows, columns = (evenly(each, _FRAMES) for each in clip.source["lines"])
+        seen = frames_of(clip)
+        rows, columns = (evenly(each, _FRAMES) for each in seen.lines or decoded_luma(clip.data).lines())
         both = _as_lines(seen.inside_bars(rows)), _as_lines(seen.inside_bars(columns).mT)
         if any(not len(lines) or lines.shape[1] < _SHORTEST_PX for lines in both):
             raise CannotScore("too_small", "the image is hardly larger than a codec's block")

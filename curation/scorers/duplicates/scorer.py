@@ -16,9 +16,9 @@ class Fingerprint(BuiltIn):
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         from curation.scorers.duplicates.fingerprint import fingerprint
-        from curation.scorers.evidence import evidence_of
+        from curation.scorers.frames import frames_of
 
-        return [fingerprint(seen.picture.of(seen.frames)) for seen in map(evidence_of, clips)]
+        return [fingerprint(frames.picture.of(frames.sampled)) for frames in map(frames_of, clips)]
 
 
 class Signature(Revised):
@@ -32,9 +32,8 @@ class Signature(Revised):
 
     def _score(self, clip: ClipInput) -> Any:
         from curation.scorers.duplicates.signature import signature
-        from curation.scorers.evidence import evidence_of
+        from curation.scorers.frames import frames_of
 
-        seen, edges_s = evidence_of(clip), clip.source["timing"].edges_s
-        start = (len(edges_s) - 1 - len(seen.run)) // 2  # the run of a very long clip is its middle
+        frames = frames_of(clip)
         in_color = clip.frames if self.revision == 2 else None
-        return signature(seen.inside_bars(seen.run), edges_s[start : start + len(seen.run) + 1], in_color)
+        return signature(frames.inside_bars(frames.run), frames.run_edges_s, in_color)

@@ -1,54 +1,14 @@
-"""Flaws in time, which would train a model on wrong motion: frames that are shown again, and flicker."""
+"""The scores of flaws in time."""
 
-import hashlib
 from collections.abc import Sequence
-from typing import Any, NamedTuple
-
-import numpy as np
-from numpy.typing import NDArray
+from typing import Any
 
 from curation.scorers.base import BuiltIn
-from curation.scorers.flaws.ranges import Flaw, runs_of
+from curation.scorers.flaws.in_time import TimeFlaws, time_flaws
 from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SOURCE, ClipInput
 
-_REMEMBERED = 64  # clips
-_FADING_FLICKER = 0.3  # of the threshold: motion hides flicker in part, so beside certain flicker, less counts too
-
-
-class TimeFlaws(NamedTuple):
-    """The frames to trim off a clip, and its scores as it is."""
-
-    flawed: list[Flaw]
-    replayed: float
-    flicker: float
-
-
-_latest: dict[tuple[bytes, float], TimeFlaws] = {}
-
-
-def time_flaws(run: NDArray[np.uint8], rate_fps: float) -> TimeFlaws:
-    """Measure all luma frames of a clip, once: the repair asks first, and then the scorer."""
-    key = hashlib.sha256(np.ascontiguousarray(run).data).digest(), rate_fps
-    if (found := _latest.get(key)) is None:
-        if len(_latest) >= _REMEMBERED:
-            _latest.clear()
-        found = _latest[key] = _measured(run, rate_fps)
-    return found
-
-
-def _measured(run: NDArray[np.uint8], rate_fps: float) -> TimeFlaws:
-    from curation.scorers.flaws.flicker import MAX_FLICKER, flicker
-    from curation.scorers.flaws.replays import replays
-
-    swings = flicker(run, rate_fps)
-    suspect = runs_of(swings > _FADING_FLICKER * MAX_FLICKER)
-    flickering = [Flaw(each, "flicker") for each in suspect if swings[each.start : each.stop].max() > MAX_FLICKER]
-    # Regular flicker over a calm scene repeats its frames too, which is no second flaw.
-    lit = {frame for flaw in flickering for frame in flaw.frames}
-    replayed = [flaw for flaw in replays(run, rate_fps) if not lit.issuperset(flaw.frames)]
-    frames = {frame for flaw in replayed for frame in flaw.frames}
-    return TimeFlaws([*replayed, *flickering], len(frames) / len(run), float(swings.max()))
+__all__ = ["Playback", "TimeFlaws", "time_flaws"]
 
 
 class Playback(BuiltIn):
@@ -76,7 +36,7 @@ class Playback(BuiltIn):
         return [self._score(clip) for clip in clips]
 
     def _score(self, clip: ClipInput) -> dict[str, float]:
-        from curation.scorers.evidence import evidence_of, in_clean_range
+        from curation.scorers.frames import frames_of
 
-        found = time_flaws(evidence_of(clip).inside_bars(in_clean_range(clip).run), clip.row["rate_fps"])
+        found = frames_of(clip).in_clean_range(clip.row).time_flaws
         return {"replayed": round(found.replayed, 4), "flicker": round(found.flicker, 3)}

@@ -11,13 +11,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotDecode
-from curation.scorers.evidence import Evidence
+from curation.scorers.frames import ClipFrames
 from curation.scorers.overlays._planes import size_for
 from curation.scorers.overlays._repair import Overlay, Timeline
 from curation.scorers.overlays._searched import AllFrames
 from curation.scorers.overlays.bars import Box, Luma
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout
-from curation.scoring.scorer import ClipInput
 from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
 
@@ -29,13 +28,12 @@ _MORE_PIXELS = 2  # a clip needs so many times those of its luma frames to be wo
 class CloseUp:
     """The image inside a clip's bars."""
 
-    clip: ClipInput
-    seen: Evidence
+    seen: ClipFrames
 
     @property
     def shows_more(self) -> bool:
         """Whether it has much more detail than the luma frames show of it."""
-        luma_px, own_px = self.seen.frames[0].size, self.clip.row["width"] * self.clip.row["height"]
+        luma_px, own_px = self.seen.sampled[0].size, self.seen.row["width"] * self.seen.row["height"]
         return bool(self.seen.picture.area < _SMALL * luma_px and own_px >= _MORE_PIXELS * luma_px)
 
     def findings(self, search: OverlaySearch, timeline: Timeline, known: Sequence[Overlay] = ()) -> Findings:
@@ -58,7 +56,7 @@ class CloseUp:
 
     def _decode(self, numbers: NDArray[np.int64]) -> Luma:
         frames = []
-        with probed(self.clip.data) as info:
+        with probed(self.seen.data) as info:
             for _, frame in FilmFrames(info).full(info.pts[np.minimum(numbers, info.frames - 1)].tolist()):
                 inside = self.seen.inside_bars(np.asarray(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY), np.uint8))
                 frames.append(cv2.resize(inside, self._size, interpolation=cv2.INTER_AREA))
@@ -68,7 +66,7 @@ class CloseUp:
 
     def _layout(self, whole: Box) -> SourceLayout | None:
         """Return the source's layout, enlarged to match."""
-        source = self.seen.source
+        source = self.seen.layout
         if source is None or source.frames is None:
             return None
         shared = None if source.shared is None else self._enlarged(source.shared)

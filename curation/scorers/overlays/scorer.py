@@ -8,16 +8,15 @@ import numpy as np
 import pyarrow as pa
 
 from curation.clips.clean_range import CleanRange, range_columns
-from curation.clips.correction import JOB_FINDINGS, MANUAL_CROP
+from curation.clips.correction import MANUAL_CROP
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.base import BuiltIn
-from curation.scorers.flaws.playback import time_flaws
 from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import SOURCE, ClipInput, Context
 from curation.weights.versions import with_hashes
 
 if TYPE_CHECKING:
-    from curation.scorers.evidence import Evidence
+    from curation.scorers.frames import ClipFrames
     from curation.scorers.overlays._repair import Overlay, Timeline
     from curation.scorers.overlays.overlays import Findings
 
@@ -65,9 +64,11 @@ class Bars(BuiltIn):
     )
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        from curation.scorers.evidence import evidence_of
+        from curation.scorers.frames import box_columns, frames_of
 
-        return [each.columns(each.picture, "picture_area", "crop") for each in map(evidence_of, clips)]
+        return [
+            box_columns(each.picture, each.sampled.shape[1:], "picture_area", "crop") for each in map(frames_of, clips)
+        ]
 
 
 class Overlays(BuiltIn):
@@ -155,71 +156,64 @@ class Overlays(BuiltIn):
         return [self._score(clip) for clip in clips]
 
     def _score(self, clip: ClipInput) -> Any:
-        from curation.scorers.evidence import evidence_of
+        from curation.scorers.frames import box_columns, frames_of
         from curation.scorers.overlays.bars import Box, exact_edges
 
-        seen = evidence_of(clip)
-        count, height, width = seen.frames.shape
+        seen = frames_of(clip)
+        picture, (count, height, width) = seen.picture, seen.sampled.shape
         if count < 2:
             return CannotScore("too_short", "an overlay shows between two frames")
-        timeline = _timeline(clip, seen)
-        found = self._findings(clip, seen, timeline)
+        timeline = _timeline(seen)
+        found = self._findings(seen, timeline)
         covered = np.zeros((height, width), bool)
         for box in found.overlays:
             box.of(covered)[:] = True
-        left, top, right, bottom = seen.picture  # a bar may end inside the next pixel
+        left, top, right, bottom = picture  # a bar may end inside the next pixel
         safe = Box(left + (left > 0), top + (top > 0), right - (right < width), bottom - (bottom < height))
         rectangle = found.rectangle.within(safe) if found.rectangle.area else found.rectangle
-        columns: dict[str, Any] = seen.columns(rectangle, "crop_area", "clean") | found.kinds
-        if rectangle.area and "lines" in clip.source:  # CLIP notices a needless margin of even 2 px
-            for name, at in exact_edges(seen.picture, (width, height), *clip.source["lines"]).items():
-                if getattr(found.rectangle, name) == getattr(seen.picture, name):
+        columns: dict[str, Any] = box_columns(rectangle, (height, width), "crop_area", "clean") | found.kinds
+        if rectangle.area and seen.lines:  # CLIP notices a needless margin of even 2 px
+            for name, at in exact_edges(picture, (width, height), *seen.lines).items():
+                if getattr(found.rectangle, name) == getattr(picture, name):
                     columns[f"clean_{name}"] = at
         if found.faces:
             edges = zip(Box._fields, found.faces, (width, height) * 2, strict=True)
             columns |= {f"face_{name}": at / side for name, at, side in edges}
-        columns |= _range_columns(clip, seen, timeline, found)
+        columns |= _range_columns(seen, timeline, found)
         columns["overlay_boxes"] = _stored_boxes(found.possible, timeline, (width, height))
-        return columns | {"overlay_area": seen.picture.of(covered).mean(), "overlay_left": found.left}
+        return columns | {"overlay_area": picture.of(covered).mean(), "overlay_left": found.left}
 
-    def _findings(self, clip: ClipInput, seen: "Evidence", timeline: "Timeline") -> "Findings":
+    def _findings(self, seen: "ClipFrames", timeline: "Timeline") -> "Findings":
         from curation.scorers.overlays._close_up import CloseUp
         from curation.scorers.overlays._earlier import earlier_overlays
         from curation.scorers.overlays._searched import AllFrames
-        from curation.video.clip_frames import sample_luma
 
-        has_all = "timing" in clip.source and len(seen.run) == len(timeline.whole)
-        _, height, width = seen.frames.shape
-        known = earlier_overlays(clip.source.get(JOB_FINDINGS, {}), (width, height), timeline)
-        close_up = CloseUp(clip, seen)
-        if has_all and close_up.shows_more:
+        _, height, width = seen.sampled.shape
+        known = earlier_overlays(seen.job_findings, (width, height), timeline)
+        close_up = CloseUp(seen)
+        if seen.has_whole_run and close_up.shows_more:
             with suppress(CannotDecode):  # the luma frames still say much
                 return close_up.findings(self._search, timeline, known)
-        all_frames = AllFrames(seen.run, lambda numbers: sample_luma(clip.data, numbers)[0]) if has_all else None
-        return self._search.search(seen.frames, seen.picture, seen.source, timeline, all_frames, known)
+        all_frames = AllFrames(seen.run, seen.decode) if seen.has_whole_run else None
+        return self._search.search(seen.sampled, seen.picture, seen.layout, timeline, all_frames, known)
 
 
-def _timeline(clip: ClipInput, seen: "Evidence") -> "Timeline":
+def _timeline(seen: "ClipFrames") -> "Timeline":
     from curation.scorers.overlays._fades import dark_ranges
     from curation.scorers.overlays._repair import POSSIBLE_CUT, Timeline
 
-    if "timing" not in clip.source:
-        count = len(seen.frames)
-        return Timeline(np.arange(count), np.linspace(0, clip.row.get("duration_s", count / 2), count + 1))
-    timeline = Timeline(*clip.source["timing"])
-    if clip.row.get(MANUAL_CROP[0]) is not None:  # a manual crop replaces the automatic repair
+    timeline = Timeline(*seen.timing)
+    if seen.row.get(MANUAL_CROP[0]) is not None:  # a manual crop replaces the automatic repair
         return timeline
-    cuts = (each for each in clip.source.get("candidates", ()) if each.confidence > POSSIBLE_CUT)
+    cuts = (each for each in seen.candidates or () if each.confidence > POSSIBLE_CUT)
     timeline = timeline.with_flaws((range(each.start_frame, each.end_frame) for each in cuts), "a possible cut")
-    if len(seen.run) == len(timeline.whole):
+    if seen.has_whole_run:
         timeline = timeline.with_flaws(dark_ranges(seen.run), "black frames")
-        in_time = time_flaws(seen.inside_bars(seen.run), clip.row["rate_fps"])
-        timeline = timeline._replace(flawed=(*timeline.flawed, *in_time.flawed))
-    min_s = max(_SHORTEST_S, clip.source.get("min_s", 0.0))
-    return timeline._replace(min_s=min_s, after_s=clip.source.get("after_s", np.inf))
+        timeline = timeline._replace(flawed=(*timeline.flawed, *seen.time_flaws.flawed))
+    return timeline._replace(min_s=max(_SHORTEST_S, seen.min_s), after_s=seen.after_s)
 
 
-def _range_columns(clip: ClipInput, seen: "Evidence", timeline: "Timeline", found: "Findings") -> dict[str, Any]:
+def _range_columns(seen: "ClipFrames", timeline: "Timeline", found: "Findings") -> dict[str, Any]:
     from curation.cuts.continuity import continuity
     from curation.scorers.flaws.measures import is_black
     from curation.scorers.overlays._repair import trim_reason
@@ -231,9 +225,9 @@ def _range_columns(clip: ClipInput, seen: "Evidence", timeline: "Timeline", foun
     start_s, end_s = timeline.edges_s[[frames.start, frames.stop]].round(6).tolist()
     columns |= range_columns(CleanRange(frames.start, frames.stop, start_s, end_s))
     columns["clean_reason"] = trim_reason(frames, found.flawed, found.possible)
-    if "candidates" in clip.source:
-        columns["clean_continuity"] = continuity(clip.source["candidates"], frames.start, frames.stop)
-    if len(seen.run) == len(timeline.whole):
+    if seen.candidates is not None:
+        columns["clean_continuity"] = continuity(seen.candidates, frames.start, frames.stop)
+    if seen.has_whole_run:
         columns["clean_black"] = float(is_black(seen.run[frames.start : frames.stop]).mean())
     return columns
 

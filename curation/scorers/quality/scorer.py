@@ -99,26 +99,26 @@ class Quality(Revised):
         return [self._score(clip) for clip in clips]
 
     def _score(self, clip: ClipInput) -> Any:
-        from curation.scorers.evidence import clean_box, evidence_of, in_clean_range
+        from curation.scorers.frames import clean_box, frames_of
         from curation.scorers.overlays.bars import Box, split_screen
         from curation.scorers.quality import _measures as quality
         from curation.video import repeats
         from curation.video.luma import MAX_RUN_FRAMES
 
-        seen = evidence_of(clip)
-        box = clean_box(clip.row, *seen.frames.shape[1:])
-        if box is None or box.area < 0.5 * seen.picture.area:  # a scrap between titles says little about the clip
-            box = seen.picture
-        inside = in_clean_range(clip)
-        frames = box.of(inside.frames)
+        seen = frames_of(clip)
+        picture, box = seen.picture, clean_box(clip.row, *seen.sampled.shape[1:])
+        if box is None or box.area < 0.5 * picture.area:  # a scrap between titles says little about the clip
+            box = picture
+        inside = seen.in_clean_range(clip.row)
+        frames = box.of(inside.sampled)
         measures = (quality.exposure, quality.graphics, split_screen)
         values = {measure.__name__: round(measure(frames), 4) for measure in measures}
-        own_scale = math.sqrt(clip.row["width"] * clip.row["height"] / seen.frames[0].size)
+        own_scale = math.sqrt(clip.row["width"] * clip.row["height"] / seen.sampled[0].size)
         values["sharpness"] = round(quality.sharpness(frames, own_scale if self.revision == 2 else 1), 4)
         if min(len(frames), len(inside.run)) < 2:
             missing = CannotScore("too_short", "motion shows between two frames")
             return {column.name: values.get(column.name, missing) for column in self.columns}
-        run = Box(*(edge * seen.run.shape[1] // seen.frames.shape[1] for edge in box)).of(inside.run)
+        run = Box(*(edge * seen.run.shape[1] // seen.sampled.shape[1] for edge in box)).of(inside.run)
         rate_fps = clip.row["rate_fps"]
         changes = repeats.frame_changes(run)
         repeated = repeats.find_repeats(changes, rate_fps)

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from curation.clips.clean_range import clean_range
 from curation.clips.mask import draw_mask, stored_mask
 from curation.errors import CannotScore
-from curation.scorers.evidence import clean_box, picture_box
+from curation.scorers.frames import clean_box, picture_box
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import Polygon, union_mask
 from curation.scorers.text.text_look import TextLook

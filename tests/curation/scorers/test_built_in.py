@@ -7,7 +7,12 @@ import pytest
 
 import curation.scorers
 from curation.scorers.built_in import SCORERS
+from curation.scorers.damage.scorer import Damage
+from curation.scorers.duplicates.scorer import Signature
+from curation.scorers.flaws.playback import Playback
+from curation.scorers.motion.scorer import Motion
 from curation.scorers.overlays.scorer import Bars
+from curation.scorers.quality.scorer import Quality
 from curation.scoring.custom import Packed
 from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.finished_clip import FinishedClip
@@ -37,11 +42,41 @@ def test_the_interface_has_no_private_hook(interface):
     assert not [name for name in vars(interface) if name.startswith("_") and not name.endswith("__")]
 
 
-def test_a_users_copy_of_a_scorer_that_reads_luma_gives_the_same(tmp_path):
-    make_film(tmp_path / "a.mp4", [Shot("bunny", 40)])
-    segment, _ = SourceStage(SourceSettings(min_s=1.0)).run(tmp_path / "a.mp4")
-    (scored,) = segment.clips
+@pytest.fixture(scope="module")
+def film(tmp_path_factory):
+    path = tmp_path_factory.mktemp("built_in") / "a.mp4"
+    make_film(path, [Shot("bunny", 40)])
+    return path
+
+
+@pytest.fixture(scope="module")
+def scored(film):
+    segment, _ = SourceStage(SourceSettings(min_s=1.0)).run(film)
+    (clip,) = segment.clips
+    return clip
+
+
+def test_a_users_copy_of_a_scorer_that_reads_luma_gives_the_same(scored):
     copy = Packed(Bars())
     clip = FinishedClip({name: scored.row[name] for name in ("width", "height")}, scored.data, b"")
     in_this_process(Task(copy, tuple(copy.columns), {}), Context(), {}).run([clip])
     assert clip.row["picture_area"] == scored.row["picture_area"] == 1.0
+
+
+@pytest.mark.parametrize("scorer", [Damage(), Signature(), Quality(), Playback(), Motion()], ids=lambda each: each.name)
+def test_a_scorer_of_luma_works_without_the_source(scorer, scored):
+    clip = FinishedClip(dict(scored.row), scored.data, b"")
+    for column in scorer.columns:
+        del clip.row[column.column]
+    in_this_process(Task(scorer, tuple(scorer.columns), {}), Context(), {}).run([clip])
+    for column in scorer.columns:
+        assert clip.row.get(column.column) is not None, clip.row.get(f"{column.column}_error")
+
+
+def test_the_shared_frames_are_still_a_mapping(monkeypatch, film):
+    seen = []
+    monkeypatch.setattr(Playback, "_score", lambda self, clip: seen.append(dict(clip.source)))
+    list(SourceStage(SourceSettings(min_s=1.0)).run(film))
+    (source,) = seen
+    assert source["continuity"] > 0.9
+    assert source["layout"].picture.area > 0

@@ -1,0 +1,190 @@
+"""A clip's gray frames with their times, and what several scorers derive from them."""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from curation.clips.clean_range import clean_range
+from curation.cuts.continuity import continuity
+from curation.cuts.cut import Cut
+from curation.errors import CannotScore
+from curation.scorers.flaws.in_time import TimeFlaws, time_flaws
+from curation.scorers.overlays.bars import Box, Luma, inside_bars
+from curation.scoring.scorer import ClipInput
+from curation.video.clip_frames import decoded_luma
+from curation.video.luma import Timing
+
+if TYPE_CHECKING:
+    from curation.scorers.overlays.overlays import SourceLayout
+
+_MIN_SIDE_PX = 16
+_SAMPLED_FPS = 2
+
+
+@dataclass(eq=False, repr=False)
+class ClipFrames(Mapping[str, Any]):
+    """The whole frames of a clip in gray, as (N, H, W) arrays. Frames are numbered from the clip's start.
+
+    It reaches scorers as `ClipInput.source`, so it is also a mapping with the documented keys.
+
+    Attributes:
+        sampled: the frames at 2 fps, with about 512x288 pixels.
+        run: consecutive frames at a quarter of that width and height. A very long clip has only its middle.
+        timing: the numbers of the sampled frames, and when each frame of the clip starts.
+        row: the clip's columns before it is scored.
+        data: its MP4 file.
+        lines: some rows and columns of the sampled frames at full resolution; see `ClipLuma.lines`.
+        layout: the bars and logos of the whole source video; None for a stored clip.
+        candidates: the possible cuts inside the clip; None if they are not known.
+        job_findings: for a corrected clip, the bars and overlays that its job found.
+        min_s: the shortest clip that is worth delivering.
+        after_s: how long the source video continues after the clip.
+    """
+
+    sampled: Luma
+    run: Luma
+    timing: Timing
+    row: Mapping[str, Any]
+    data: bytes | memoryview
+    lines: tuple[Luma, Luma] | None = None
+    layout: "SourceLayout | None" = None
+    candidates: Sequence[Cut] | None = None
+    job_findings: Mapping[str, Any] = field(default_factory=dict)
+    min_s: float = 0.0
+    after_s: float = math.inf
+
+    @property
+    def count(self) -> int:
+        """How many frames the clip has."""
+        return len(self.timing.edges_s) - 1
+
+    @property
+    def has_whole_run(self) -> bool:
+        """Whether `run` holds every frame of the clip."""
+        return len(self.run) == self.count
+
+    @cached_property
+    def run_start(self) -> int:
+        """The number of the first frame of `run`."""
+        return (self.count - len(self.run)) // 2
+
+    @property
+    def run_edges_s(self) -> NDArray[np.float64]:
+        """When each frame of `run` starts, and when its last one ends."""
+        return self.timing.edges_s[self.run_start : self.run_start + len(self.run) + 1]
+
+    @cached_property
+    def picture(self) -> Box:
+        """The image inside the bars, in pixels of `sampled`. Raises CannotScore: `no_frames`, `too_small`."""
+        if not len(self.sampled):
+            raise CannotScore("no_frames", "no frame was decoded")
+        if min(self.row["width"], self.row["height"]) < _MIN_SIDE_PX:
+            raise CannotScore("too_small", f"below {_MIN_SIDE_PX} px a side")
+        _, height, width = self.sampled.shape
+        if stored := picture_box(self.row, height, width):
+            return stored
+        found = inside_bars(self.sampled, self.layout.picture if self.layout else None)
+        of_job = picture_box(self.job_findings, height, width)
+        if of_job is None:
+            return found
+        in_both = found.within(of_job)
+        return in_both if in_both.area else of_job
+
+    @cached_property
+    def time_flaws(self) -> TimeFlaws:
+        """The replayed and flickering frames of `run`."""
+        return time_flaws(self.inside_bars(self.run), self.row["rate_fps"])
+
+    def inside_bars(self, images: Luma) -> Luma:
+        """Return `picture` of (..., H, W) images of the whole frame at any size, rounded inward."""
+        return part_of(images, self.picture, self.sampled.shape[1:])
+
+    def in_clean_range(self, row: Mapping[str, Any]) -> "ClipFrames":
+        """Return the frames in the clean range of this row. They keep their numbers, and the clip's bars."""
+        trim, numbers = clean_range(row), self.timing.numbers
+        if trim is None:
+            return self
+        is_inside = (numbers >= trim.start) & (numbers < trim.end)
+        if not is_inside.any():
+            return self
+        first, stop = max(0, trim.start - self.run_start), max(0, trim.end - self.run_start)
+        timing = self.timing._replace(numbers=numbers[is_inside])
+        part = replace(self, sampled=self.sampled[is_inside], run=self.run[first:stop], timing=timing, lines=None)
+        part.run_start, part.picture = self.run_start + first, self.picture
+        return part
+
+    def decode(self, numbers: NDArray[np.int64]) -> Luma:
+        """Decode the frames with these numbers at the size of `sampled`. Raises CannotDecode."""
+        return decoded_luma(self.data, numbers).frames()[0]
+
+    @cached_property
+    def _documented(self) -> dict[str, Any]:
+        if self.candidates is None:
+            return {"layout": self.layout}
+        # Without its repeated fields, a clip may have a candidate right at an end.
+        return {"layout": self.layout, "continuity": continuity(self.candidates, -1, self.count + 1)}
+
+    def __getitem__(self, key: str) -> Any:
+        return self._documented[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._documented)
+
+    def __len__(self) -> int:
+        return len(self._documented)
+
+
+def frames_of(clip: ClipInput) -> ClipFrames:
+    """Return the frames of a clip for a scorer with `needs_luma`. Raises CannotScore: `no_frames`."""
+    if isinstance(clip.source, ClipFrames):
+        return clip.source
+    # The input comes from a later stage, or from a program that has built it itself.
+    if clip.luma is None:
+        raise CannotScore("no_frames", "no frame was decoded")
+    sampled, run = clip.luma
+    given = {name: value for name, value in clip.source.items() if name in ClipFrames.__match_args__}
+    if "timing" not in given:
+        given["timing"] = _at_constant_rate(len(sampled), len(run), clip.row)
+    return ClipFrames(sampled, run, row=clip.row, data=clip.data, **given)
+
+
+def part_of(images: Luma, box: Box, shape: Sequence[int]) -> Luma:
+    """Return a box of (..., H, W) images, rounded inward. The box is in pixels of a frame of this height and width."""
+    y, x = np.divide(images.shape[-2:], shape)
+    left, top, right, bottom = np.multiply(box, (x, y, x, y)).round(6)
+    return Box(math.ceil(left), math.ceil(top), int(right), int(bottom)).of(images)
+
+
+def clean_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
+    """Return a clip's clean rectangle in a frame of this size, or None if it has none."""
+    # Inward, because an edge at a bar may lie inside a pixel of this size.
+    return _box(row, "clean", height, width, inward=0.49) if row.get("crop_area") else None
+
+
+def picture_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
+    """Return the stored image inside the bars in a frame of this size, or None if the clip has none."""
+    return _box(row, "crop", height, width) if row.get("picture_area") else None
+
+
+def box_columns(box: Box, shape: Sequence[int], area: str, prefix: str) -> dict[str, float]:
+    """Return a box's area and edges as fractions of a frame of this height and width."""
+    height, width = shape
+    edges = zip(Box._fields, box, (width, height) * 2, strict=True)
+    return {area: box.area / (width * height)} | {f"{prefix}_{name}": at / side for name, at, side in edges}
+
+
+def _box(row: Mapping[str, Any], prefix: str, height: int, width: int, inward: float = 0) -> Box:
+    sides = zip(Box._fields, (width, height) * 2, (inward, inward, -inward, -inward), strict=True)
+    return Box(*(round(row[f"{prefix}_{name}"] * side + shift) for name, side, shift in sides))
+
+
+def _at_constant_rate(sampled: int, in_run: int, row: Mapping[str, Any]) -> Timing:
+    count = row.get("frames") or max(in_run, sampled, 1)
+    duration_s = row.get("duration_s") or max(sampled, 1) / _SAMPLED_FPS
+    step = min(count / duration_s / _SAMPLED_FPS, (count - 1) / max(1, sampled - 1))
+    return Timing((step * np.arange(sampled)).round().astype(np.int64), np.linspace(0, duration_s, count + 1))
