@@ -8,7 +8,7 @@ if TYPE_CHECKING:
 
 __all__ = ["DETECTORS", "detector", "detector_version"]
 
-DETECTORS = ("cascade", "paper", "transnetv2", "adaptive", "content")
+DETECTORS = ("cascade", "paper", "transnetv2", "adaptive", "content", "off")
 _CASCADE_VERSION = 7  # of the code around its networks
 
 
@@ -16,7 +16,7 @@ def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float]
     """The detector called `name`. Raises ValueError naming the known ones.
 
     Its cuts are at least so probable; `paper`, `adaptive` and `content` say only yes or no, and ignore it.
-    `thresholds` are those of `paper`'s passes at 1, 2 and 4 fps.
+    `thresholds` are those of `paper`'s passes at 1, 2 and 4 fps. `off` finds no cuts.
     """
     # Imported when asked for: the names alone are wanted by commands that should start at once.
     if name == "cascade":
@@ -35,6 +35,10 @@ def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float]
         from curation.cuts.pyscenedetect import PySceneDetector
 
         return PySceneDetector(name)
+    if name == "off":
+        from curation.cuts._off import NoDetector
+
+        return NoDetector()
     raise ValueError(f"no cut detector is called {name!r}; known: {', '.join(DETECTORS)}")
 
 

@@ -61,6 +61,11 @@ class _Detection:
     frames_of: Callable[[VideoInfo], FilmFrames]
     luma_fps: float | None
 
+    @property
+    def sees_all(self) -> bool:
+        """Whether the detector's pass is `every_frame`, which the scores can share."""
+        return self.detector.name in ("cascade", "off")
+
 
 class _Shots:
     """One pass of shot detection over a source. Its steps are named `<name>-<range>`."""
@@ -168,8 +173,7 @@ class _Shots:
     def _new_pass(self, part: Range) -> tuple[FilmFrames, SourceLuma, _Observer]:
         """Where a range's frames are kept, and the observer that puts them there."""
         info, fps, frames = self.info, self._how.luma_fps, self._how.frames_of(self.info)
-        sees_all = self._how.detector.name == "cascade"
-        overview = SourceLuma(info, frames.grid(fps) if fps and sees_all and self._keeps(part) else None)
+        overview = SourceLuma(info, frames.grid(fps) if fps and self._how.sees_all and self._keeps(part) else None)
         keeps_luma = fps and not info.format_runs  # bars and logos are not the same in all formats of a video
         keeps_small = self._is_split and self._keeps(part)  # of a whole video, the detector's pass does that
 
@@ -188,7 +192,7 @@ class _Shots:
         if not self._is_split:
             return True
         is_worth_saving = self.info.width * self.info.height >= _SAVED_FROM_PX
-        sees_all = self._how.detector.name == "cascade" and not self.info.format_runs
+        sees_all = self._how.sees_all and not self.info.format_runs
         return sees_all and (is_worth_saving or part.stop <= self._kept_frames)
 
     def _fits_memory(self, part: Range) -> bool:

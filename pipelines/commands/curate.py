@@ -199,7 +199,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     from pipelines.errors import Refused
     from pipelines.job.status.caption_summary import flawed_caption_lines
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
-    from pipelines.job.status.losses import dropped_lines, lost_footage_lines, no_clip_lines
+    from pipelines.job.status.losses import already_cut_lines, dropped_lines, lost_footage_lines, no_clip_lines
     from pipelines.job.status.progress import retry_advice, source_totals, summary, total_failure
     from pipelines.report.cpu_time import read_cpu_time
     from pipelines.report.disk_use import disk_use
@@ -228,6 +228,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
             flawed_caption_lines(dataset),
             no_clip_lines(dataset),
             lost_footage_lines(dataset),
+            already_cut_lines(dataset, spec),
             dropped_lines(dataset, spec.decision.name),
         ),
     ):

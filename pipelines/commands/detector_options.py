@@ -24,6 +24,6 @@ def detector_options(command: Callable[..., Any]) -> Callable[..., Any]:
         default="cascade",
         show_default=True,
         help="Shot detector. cascade: learned and fast. paper: the paper's passes at 1, 2 and 4 fps. transnetv2: a "
-        "large network. adaptive, content: PySceneDetect's, hard cuts only.",
+        "large network. adaptive, content: PySceneDetect's, hard cuts only. off: each video is one shot.",
     )
     return name(least(command))

@@ -89,7 +89,7 @@ _HERE = {
     "input.path": "In place of one column, a template such as videos/{YoutubeID}.mp4.",
     "input.partition": "With 3/100, the job curates only the third of a hundred parts of the videos.",
     "cuts.detector": "cascade is the most accurate. paper is that of Stable Video Diffusion, and transnetv2 is slow. "
-    "adaptive and content are PySceneDetect's.",
+    "adaptive and content are PySceneDetect's. Choose off for videos that are cut already.",
     "on_error": "Whether such a clip is dropped or kept.",
     "resources.source_cpus": "A video worker finds the cuts of one video, and makes and scores its clips.",
     "resources.cpus": "The most CPUs for this job; empty: its fair share of the cluster",

@@ -93,9 +93,9 @@ class Input(_Section):
 
 
 class Cuts(_Section):
-    detector: Literal["cascade", "paper", "transnetv2", "adaptive", "content"] = "cascade"
+    detector: Annotated[Literal["cascade", "paper", "transnetv2", "adaptive", "content", "off"], Off] = "cascade"
     """Shot detector. `cascade`: small networks. `paper`: the paper's passes at 1, 2 and 4 fps. `transnetv2`: a large
-    network. `adaptive`, `content`: PySceneDetect's, for hard cuts only."""
+    network. `adaptive`, `content`: PySceneDetect's, for hard cuts only. `off`: the videos are cut already."""
     min_confidence: Annotated[float, Field(gt=0, lt=1)] = 0.5
     """Confidence threshold of `cascade` and `transnetv2`, from 0 to 1. Lower finds more cuts."""
     thresholds: list[Annotated[float, Field(gt=0, le=255)]] = Field(

@@ -25,7 +25,7 @@ input:
 output: clipmill-out      # folder or URL of the dataset
 
 cuts:
-  detector: cascade       # or paper (1, 2 and 4 fps), transnetv2 (slower), adaptive or content (PySceneDetect's)
+  detector: cascade       # or paper, transnetv2 (slower), adaptive, content (PySceneDetect's); off: cut already
   min_confidence: 0.5     # confidence threshold, from 0 to 1: lower finds more cuts, higher fewer false ones
   thresholds: [20, 18, 16]  # of the detector paper, for its passes at 1, 2 and 4 fps: lower finds more cuts
 

@@ -15,8 +15,10 @@ from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.words.filters import drops
 from pipelines.catalog.words.formatting import clip_count, clock, count
 from pipelines.catalog.words.reasons import no_clip_words
+from pipelines.spec import Spec
 
 _NAMED_VIDEOS = 10
+_MOSTLY = 2 / 3  # of the videos; the detector also finds a false cut in some single shots
 _HAS_CLIPS = pc.field("clips").is_valid() & (pc.field("clips") > 0)
 _ON_ERRORS_PAGE = "the dashboard's Errors page lists them"
 
@@ -48,6 +50,29 @@ def lost_footage_lines(dataset: Dataset) -> list[str]:
     number, named = _videos_where(dataset, _HAS_CLIPS & (pc.field("lost_error_s") > 0))
     said = {row["source_uri"]: f"{clock(row['lost_error_s'])} ({row['reason']})" for row in named}
     return _listed(number, "lost footage to an error", said, "see `lost_error_s` in sources/")
+
+
+def already_cut_lines(dataset: Dataset, spec: Spec) -> list[str]:
+    """Suggest `cuts.detector=off` if most videos are single shots of a clip's length, and some did not stay whole."""
+    if spec.cuts.detector != "cascade":  # only it trims and splits at rejected candidates
+        return []
+    length_s, has_no_cut = pc.field("duration_s"), pc.field("hard_cuts") + pc.field("gradual_cuts") == 0
+    is_single = has_no_cut & (length_s >= spec.clips.min) & (length_s <= spec.clips.max)
+    is_divided = (pc.field("lost_transition_s") > 0) | (pc.field("lost_short_s") > 0) | (pc.field("clips") > 1)
+    columns = ["status", "duration_s", "hard_cuts", "gradual_cuts", "lost_transition_s", "lost_short_s", "clips"]
+    videos = single = divided = 0
+    for name in dataset.source_files():
+        rows = dataset.source_part(name, columns).filter(pc.field("status") == "ok")
+        videos += len(rows)
+        single += len(rows.filter(is_single))
+        divided += len(rows.filter(is_single & is_divided))
+    if not divided or single < _MOSTLY * videos:
+        return []
+    return [
+        f"The videos seem to be cut already, but {count(divided)} of {count(videos)} "
+        f"{'was' if divided == 1 else 'were'} trimmed or split at a possible cut.",
+        "To keep them whole, curate them into a new dataset with: --set cuts.detector=off",
+    ]
 
 
 def _videos_where(dataset: Dataset, condition: pc.Expression) -> tuple[int, list[dict[str, Any]]]:
