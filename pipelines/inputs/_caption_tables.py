@@ -38,39 +38,48 @@ class CaptionTable:
 
     Attributes:
         has_semicolons: whether these separate its cells, which speaks for decimal commas.
+        by_key: the clips of its rows, by the `key` of their video.
     """
 
     def __init__(self, path: str, tree: Tree, reading: Reading) -> None:
         """Raises ValueError, which names the list."""
         self.path, self._folder, self._tree = path, path.rpartition("/")[0], tree
         self.has_semicolons = False
-        self._clips: dict[str, list[ListedClip]] = defaultdict(list)
+        self.by_key: dict[str, list[ListedClip]] = defaultdict(list)
         rows = Rows(path, reading)
-        for records in _records(path, tree, reading):
+        for records in records_of(path, tree, reading):
             self.has_semicolons = records.separator == ";"
             for name, line, row in rows.named(records):
-                key = _plain(name).removeprefix(f"{_plain(self._folder)}/")
                 if row.get("input_audio") == name:  # DiffSynth-Studio names the video again for its audio
                     del row["input_audio"]
                 if "cap" in row and "caption" not in row and reading.options.caption == "auto":
                     row["caption"] = row.pop("cap")
-                self._clips[key] += rows.clips(line, row)
+                self.by_key[self.key(name)] += rows.clips(line, row)
         rows.end()
         self._by_name: dict[str, list[str]] = defaultdict(list)
-        for key in self._clips:
+        for key in self.by_key:
             self._by_name[posixpath.basename(key)].append(key)
 
     def __bool__(self) -> bool:
-        return bool(self._clips)
+        return bool(self.by_key)
 
     def clips(self, video: str) -> list[ListedClip]:
-        """Those of the row with the video's path, or else of the only row that names it in part."""
+        """Return those of the video's rows."""
+        key = self.key_of(video)
+        return [] if key is None else self.by_key[key]
+
+    def key(self, name: str) -> str:
+        """Return the one spelling of a name that a row gives."""
+        return _plain(name).removeprefix(f"{_plain(self._folder)}/")
+
+    def key_of(self, video: str) -> str | None:
+        """Return the key with the video's path, or else the only one that names it in part."""
         path = _plain(video.removeprefix(f"{self._folder}/"))
         for form in (path, posixpath.splitext(path)[0]):
-            keys = [form] if form in self._clips else self._in_part(form)
+            keys = [form] if form in self.by_key else self._in_part(form)
             if len(keys) == 1:
-                return self._clips[keys[0]]
-        return []
+                return keys[0]
+        return None
 
     def _in_part(self, path: str) -> list[str]:
         """Rows without the video's folder, or with the folder that the dataset had on another machine."""
@@ -97,7 +106,7 @@ def _is_absolute(path: str) -> bool:
     return bool(re.match(r"/|\w+:/", path))
 
 
-def _records(path: str, tree: Tree, reading: Reading) -> Iterator[Records]:
+def records_of(path: str, tree: Tree, reading: Reading) -> Iterator[Records]:
     folder, _, name = path.rpartition("/")
     if name in VIDEO_LINES:
         yield from filter(None, [paired_lines(path, tree.names(folder), tree, reading)])

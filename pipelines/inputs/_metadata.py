@@ -4,7 +4,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
-from itertools import islice
+from itertools import islice, product
 from typing import Any
 
 from curation.dataset.entries import CAPTION
@@ -38,6 +38,16 @@ def may_be_metadata(path: str) -> bool:
         (".txt", ".json")
     )
     return bool(_is_list(name) or in_caption_folder or _OF_LEROBOT.fullmatch(folder))
+
+
+def possible_sidecars(video: str) -> list[str]:
+    """Return every path at which `Metadata` may find a sidecar of a video, given by a relative path."""
+    found, parts = names_beside(video), video.split("/")
+    for depth in range(len(parts)):
+        above, below = parts[:depth], parts[depth:]
+        for name, form in product(_CAPTION_FOLDERS, (below, below[1:] or below)):
+            found += names_beside("/".join([*above, name, *form]))
+    return list(dict.fromkeys(found))
 
 
 def _is_list(name: str) -> bool:

@@ -8,18 +8,19 @@ from curation.fetch.location import local_path
 from curation.fetch.store_urls import spellings
 from pipelines.inputs._sidecars import SUFFIXES
 from pipelines.inputs._sidecars import names_beside as names_beside
+from pipelines.inputs._upload_tables import TABLE_SUFFIXES as TABLE_SUFFIXES
+from pipelines.inputs.upload_captions import FOLDER as FOLDER
+from pipelines.inputs.upload_captions import UploadedCaptions
 
-FOLDER = "uploads"
-TABLE_SUFFIXES = (".csv", ".tsv", ".jsonl", ".parquet", ".xlsx")
 CAPTION_SUFFIXES = (*SUFFIXES, *TABLE_SUFFIXES)
 """Of the sidecars and tables that a job reads beside its videos."""
 
 
 def delete_uploads(storage: Storage, uris: Iterable[str]) -> None:
-    """Delete those of these videos that were uploaded to this dataset, with their sidecars."""
-    for uri in uris:
-        if name := upload_name(storage, uri):
-            storage.each(storage.remove, [f"{FOLDER}/{each}" for each in (name, *names_beside(name))])
+    """Delete those of these videos that were uploaded to this dataset, with the captions that only they read."""
+    if names := {name for uri in uris if (name := upload_name(storage, uri))}:
+        UploadedCaptions(storage).delete(names)
+        storage.remove_all([f"{FOLDER}/{name}" for name in sorted(names)])
 
 
 def upload_name(storage: Storage, uri: str) -> str | None:

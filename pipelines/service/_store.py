@@ -14,6 +14,7 @@ from curation.stored_records import parse_record
 from curation.url_secrets import PublicError, public, without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs.sources import absolute
+from pipelines.inputs.upload_captions import end_upload
 from pipelines.inputs.uploads import FOLDER as UPLOADS
 from pipelines.service.record import (
     RUN_FILE,
@@ -106,6 +107,8 @@ class JobStore:
 
     def write(self, record: Record) -> None:
         write_record(self.storage(record.id), record)
+        if record.kind == "job" and record.wanted == "run" and not record.launched:
+            end_upload(self.storage(record.id))
         self.records[record.id] = record
 
     def delete(self, job: str) -> None:

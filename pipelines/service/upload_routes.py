@@ -24,6 +24,9 @@ class FilesIn(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True)
 
     sizes: dict[str, Annotated[int, Field(ge=0, le=1 << 60)]] = Field(description="Bytes, by name.")
+    checksums: dict[str, Annotated[int, Field(ge=0, lt=1 << 32)]] = Field(
+        default={}, description="CRC-32 of whole files, by name. It spares sending those that are `unconfirmed`."
+    )
 
 
 def upload_api(jobs: Jobs) -> APIRouter:
@@ -34,7 +37,7 @@ def upload_api(jobs: Jobs) -> APIRouter:
     @router.post("/check", responses=fault_responses(404, 409))
     def check_uploads(job: JobId, wanted: FilesIn) -> Needed:
         """Say which files are still to be sent, and whether they fit the limit."""
-        return uploads.check(job, wanted.sizes)
+        return uploads.check(job, wanted.sizes, wanted.checksums)
 
     @router.put("", status_code=204, responses=fault_responses(404, 409, 411, 507), openapi_extra=_BODY)
     async def upload(

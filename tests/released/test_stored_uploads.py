@@ -1,6 +1,7 @@
 """A release's uploads stay in their jobs, and its clips keep what their C2PA manifests declared."""
 
 import shutil
+import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -47,7 +48,8 @@ def test_a_job_that_waited_knows_its_uploads_and_curates_them(service, monkeypat
     service.jobs.tick()
     assert service.state("waiting") == "uploading"
     sizes = {"red.mp4": (PLACE / "data/waiting/uploads/red.mp4").stat().st_size, "green.mp4": 9}
-    needed = service.http.post("/api/jobs/waiting/uploads/check", json={"sizes": sizes}).json()
+    checksums = {"red.mp4": zlib.crc32((PLACE / "data/waiting/uploads/red.mp4").read_bytes())}
+    needed = service.http.post("/api/jobs/waiting/uploads/check", json={"sizes": sizes, "checksums": checksums}).json()
     assert (needed["arrived"], needed["missing"]) == (["red.mp4"], ["green.mp4"])
     assert add_a_video(service, "waiting", monkeypatch) == {"red.mp4": "a red wall", "green.mp4": "a green wall"}
 

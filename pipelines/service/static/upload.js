@@ -3,10 +3,29 @@ import {ask, ROOT} from "./ask.js";
 import {bytes, counted} from "./words.js";
 
 const CHECKED_AT_ONCE = 1000, NAMES_SHOWN = 5;
+const CANCELLED = "The upload was cancelled. Press Add to send the rest.";
+const CAPTIONS = /\.(txt|text|prompt|caption|jsonl?|[ct]sv|parquet|xlsx)$/i;
+const CRC_TABLE = Int32Array.from({length: 256}, (_, byte) => {
+  let crc = byte;
+  for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? 0xedb88320 ^ (crc >>> 1) : crc >>> 1;
+  return crc;
+});
 let sending = 0;
 
 const isHidden = name => name.split("/").some(part => part.startsWith("."));
 const sizeOf = files => files.reduce((sum, file) => sum + file.size, 0);
+const isSameFile = (one, other) => one.size === other.size && one.lastModified === other.lastModified;
+
+// The browser's own hashes need HTTPS, and the whole file in memory.
+async function crc32(file) {
+  const reader = file.stream().getReader();
+  let crc = -1;
+  for (;;) {
+    const {value: block} = await reader.read();
+    if (!block) return ~crc >>> 0;
+    for (let at = 0; at < block.length; at++) crc = CRC_TABLE[(crc ^ block[at]) & 255] ^ (crc >>> 8);
+  }
+}
 
 async function* filesBelow(entry) {
   if (entry.isFile) {
@@ -79,7 +98,7 @@ export class Picker {
 
   #add(name, file) {
     if (isHidden(name)) return;
-    if ((this.files.get(name)?.size ?? file.size) === file.size) this.files.set(name, file);
+    if (isSameFile(this.files.get(name) ?? file, file)) this.files.set(name, file);
     else this.#twins.set(`a second ${name}`, "another chosen file has that name");
   }
 
@@ -105,7 +124,7 @@ export class Picker {
   async send(job, isCancelled) {
     sending++;
     try {
-      const {missing, arrived, leftOut} = await this.#check(job);
+      const {missing, arrived, leftOut} = await this.#check(job, isCancelled);
       await this.#sendAll(job, missing, isCancelled);
       const before = arrived.length ? [`${counted(arrived.length, "video")} had arrived before.`] : [];
       const words = [`Uploaded ${counted(missing.length, "file")}.`, ...before, ...leftOutWords(leftOut)].join(" ");
@@ -118,14 +137,23 @@ export class Picker {
     }
   }
 
-  async #check(job) {
-    const sizes = [...this.files].map(([name, file]) => [name, file.size]);
-    const found = {missing: [], arrived: [], leftOut: [...this.#twins]};
-    for (let first = 0; first < sizes.length; first += CHECKED_AT_ONCE) {
-      const some = await ask("POST", `/api/jobs/${job}/uploads/check`, {sizes: Object.fromEntries(sizes.slice(first, first + CHECKED_AT_ONCE))});
-      found.missing.push(...some.missing);
-      found.arrived.push(...some.arrived);
-      found.leftOut.push(...Object.entries(some.left_out));
+  // Videos go first, so that the job knows which of them it refuses before their captions come.
+  async #check(job, isCancelled) {
+    const names = [...this.files.keys()], found = {missing: [], arrived: [], leftOut: [...this.#twins]};
+    const check = async (some, checksums = {}) => {
+      const sizes = Object.fromEntries(some.map(name => [name, this.files.get(name).size]));
+      const answer = await ask("POST", `/api/jobs/${job}/uploads/check`, {sizes, checksums});
+      found.missing.push(...answer.missing.filter(name => !answer.unconfirmed.includes(name)));
+      found.arrived.push(...answer.arrived);
+      found.leftOut.push(...Object.entries(answer.left_out));
+      for (const name of answer.unconfirmed) {
+        if (isCancelled()) throw new Error(CANCELLED);
+        this.status.textContent = `Comparing ${name} with the video that has arrived …`;
+        await check([name], {[name]: await crc32(this.files.get(name))});
+      }
+    };
+    for (const kind of [names.filter(name => !CAPTIONS.test(name)), names.filter(name => CAPTIONS.test(name))]) {
+      for (let first = 0; first < kind.length; first += CHECKED_AT_ONCE) await check(kind.slice(first, first + CHECKED_AT_ONCE));
     }
     return found;
   }
@@ -141,7 +169,7 @@ export class Picker {
       };
       showSent(0);
       await put(job, name, this.files.get(name), showSent, isCancelled).catch(error => failed.push(`${name}: ${error.message}`));
-      if (isCancelled()) throw new Error("The upload was cancelled. Press Add to send the rest.");
+      if (isCancelled()) throw new Error(CANCELLED);
       before += this.files.get(name).size;
     }
     if (failed.length) throw new Error(`${counted(failed.length, "file")} of ${names.length} did not arrive (${failed[0]}). Press Add to send the rest.`);

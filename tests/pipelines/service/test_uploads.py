@@ -2,6 +2,7 @@
 
 import asyncio
 import uuid
+import zlib
 from collections.abc import AsyncIterator, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -37,8 +38,8 @@ def put(service: Service, name: str, data: Any, job: str = "phone") -> Any:
     return service.http.put(f"/api/jobs/{job}/uploads", params={"name": name}, content=data)
 
 
-def check(service: Service, sizes: dict[str, int], job: str = "phone") -> Any:
-    return service.http.post(f"/api/jobs/{job}/uploads/check", json={"sizes": sizes})
+def check(service: Service, sizes: dict[str, int], job: str = "phone", **more: Any) -> Any:
+    return service.http.post(f"/api/jobs/{job}/uploads/check", json={"sizes": sizes} | more)
 
 
 def run_apart(work: Coroutine[Any, Any, None]) -> None:
@@ -100,7 +101,7 @@ def test_the_captions_of_a_refused_video_replace_no_others(service: Service) -> 
     refused(service.http.post("/api/jobs/phone/inputs", json={"uploads": True}), 409, "that is a video")
     assert put(service, "a.mp4", RED).status_code == 204
     needed = check(service, {"a.mp4": 7, "a.txt": 5, "metadata.csv": 9, "b.mp4": 7, "b.txt": 5}).json()
-    assert needed["missing"] == ["b.mp4", "b.txt"]
+    assert needed["missing"] == ["metadata.csv", "b.mp4", "b.txt"]
 
 
 def test_only_missing_videos_are_asked_for_and_none_is_replaced(service: Service) -> None:
@@ -108,7 +109,8 @@ def test_only_missing_videos_are_asked_for_and_none_is_replaced(service: Service
     refused(service.http.post("/api/jobs/phone/inputs", json={"uploads": True}), 409, "nothing has been uploaded")
     for name, data in (("a.mp4", RED), ("a.mp4", RED), ("b.mp4", RED), ("a.txt", b"a cat"), ("a.txt", b"a dog")):
         assert put(service, name, data).status_code == 204
-    needed = check(service, {"a.mp4": len(RED), "a.txt": 5, "b.mp4": 7, "c.MOV": 9, "d.zip": 9, "e.mp4": 0}).json()
+    sizes = {"a.mp4": len(RED), "a.txt": 5, "b.mp4": 7, "c.MOV": 9, "d.zip": 9, "e.mp4": 0}
+    needed = check(service, sizes, checksums={"a.mp4": zlib.crc32(RED)}).json()
     assert (needed["arrived"], needed["missing"]) == (["a.mp4"], ["a.txt", "c.MOV"])
     assert needed["left_out"].keys() == {"b.mp4", "d.zip", "e.mp4"}
     refused(put(service, "b.mp4", BLUE), 409, "another video of that name")

@@ -1,0 +1,157 @@
+"""The tables of captions among a job's uploads, read as the job reads them, and written again with other rows.
+
+The tables of a folder whose names differ only in the suffix count as one, which is known by that common stem.
+"""
+
+import csv
+import io
+import json
+import posixpath
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from curation.dataset.list_layout import Layout, Video, plain_name
+from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES, CaptionTable, records_of
+from pipelines.inputs._rows import Rows
+from pipelines.inputs._tree import InArchive
+from pipelines.inputs.found import Reading
+from pipelines.spec.sections import Input
+
+TABLE_SUFFIXES = (".csv", ".tsv", ".jsonl", ".parquet", ".xlsx")
+_STEM_OF_LINES = "prompts"  # of `videos.txt` with its captions
+
+Cells = dict[str, Any]
+RowsByKey = dict[str, list[Cells]]
+"""A table's rows, by the name that they give their video."""
+
+
+class Table(NamedTuple):
+    """A table's rows, the job's view of them, and the separator that it has if it is text."""
+
+    rows: RowsByKey
+    as_read: CaptionTable
+    separator: str
+
+
+def table_stem(name: str) -> str | None:
+    """Return the table that a file of this name is a part of, if it can be one."""
+    folder, leaf = posixpath.split(name)
+    if leaf in (*VIDEO_LINES, *CAPTION_LINES):
+        return posixpath.join(folder, _STEM_OF_LINES)
+    if TABLE.fullmatch(leaf) or leaf.lower().endswith(TABLE_SUFFIXES):
+        return posixpath.splitext(name)[0]
+    return None
+
+
+def as_lines(rows: RowsByKey) -> bytes:
+    """Return rows as JSON Lines, in which each row can have its own columns."""
+    lines = []
+    for same in rows.values():
+        for cells in same:
+            readable = {column: cell for column, cell in cells.items() if not isinstance(cell, bytes)}
+            lines.append(json.dumps(readable, ensure_ascii=False, default=str) + "\n")
+    return "".join(lines).encode(errors="backslashreplace")
+
+
+class TableEditor:
+    """Reads and combines tables. All names are below `root`, which has the files `names`."""
+
+    def __init__(self, root: str, names: Collection[str], options: Input) -> None:
+        self._root, self._names = root, names
+        self._reading = Reading(options, lambda sentence: None)
+
+    def parse(self, name: str, files: Mapping[str, bytes]) -> Table:
+        """Read the table `name` among these files. Raises ValueError."""
+        tree = InArchive(self._root, {**dict.fromkeys(self._names, "it was not read"), **files})
+        path = tree.path(name)
+        as_read, named = CaptionTable(path, tree, self._reading), Rows(path, self._reading)
+        rows: RowsByKey = defaultdict(list)
+        separator = ""
+        for records in records_of(path, tree, self._reading):
+            separator = records.separator
+            for video, _, cells in named.named(records):
+                if column := Video.of(records.header, self._reading.choices).column:
+                    cells[column] = video
+                rows[as_read.key(video)].append(cells)
+        return Table(dict(rows), as_read, separator)
+
+    def table_of(self, stem: str, rows: RowsByKey, separator: str = "") -> Table:
+        """Return the table that has these rows."""
+        name = f"{stem}.jsonl"
+        return self.parse(name, {name: as_lines(rows)})._replace(separator=separator)
+
+    def readers(self, table: Table, videos: Iterable[str]) -> dict[str, set[str]]:
+        """Return which of these videos each row describes. A row may leave out its video's folder or suffix."""
+        found: dict[str, set[str]] = defaultdict(set)
+        for video in videos:
+            if (key := table.as_read.key_of(f"{self._root}/{video}")) is not None:
+                found[key].add(video)
+        return dict(found)
+
+    def added_up(self, old: Table, new: Table, videos: Collection[str]) -> RowsByKey:
+        """Return the rows of both. Where both describe a video, the new table's filled cells count."""
+        old_keys = {frozenset(its): key for key, its in self.readers(old, videos).items()}
+        new_readers = self.readers(new, videos)
+        rows = dict(old.rows)
+        for key, new_rows in new.rows.items():
+            old_key = key if key in rows else old_keys.get(frozenset(new_readers.get(key, ())), key)
+            old_rows = rows.get(old_key, [])
+            if len(old_rows) == len(new_rows) == 1:
+                rows[old_key] = [self._updated(old_rows[0], new_rows[0])]
+            else:  # each row is a time span, and the new table lists all of them
+                rows[old_key] = new_rows
+        return rows
+
+    def _updated(self, old: Cells, new: Cells) -> Cells:
+        """Return a row with the filled cells of another, which may call its columns otherwise."""
+        choices = self._reading.choices
+        old_layout, new_layout = Layout(choices), Layout(choices)
+        old_layout.clips(old)
+        has_caption = any(clip.caption for clip in new_layout.clips(new))
+        if "spans" in new_layout.used and new_layout.used["spans"] != old_layout.used.get("spans"):
+            old = {column: cell for column, cell in old.items() if column not in _span_columns(old_layout)}
+        old_names = {plain_name(column): column for column in old}
+        if has_caption and "captions" in old_layout.used:
+            old_names[plain_name(new_layout.used["captions"])] = old_layout.used["captions"]
+        video_column = Video.of(list(new), choices).column
+        updated = dict(old)
+        for column, cell in new.items():
+            if column != video_column and cell not in (None, ""):
+                updated[old_names.get(plain_name(column), column)] = cell
+        return updated
+
+    def file_of(self, stem: str, rows: RowsByKey, separator: str) -> tuple[str, bytes]:
+        """Return the name and the content of a file with these rows: a CSV or TSV, unless it would read otherwise."""
+        if separator:
+            name = stem + (".tsv" if separator == "\t" else ".csv")
+            with suppress(ValueError):
+                data = _as_text(rows, separator)
+                if _meaning(self.parse(name, {name: data})) == _meaning(self.table_of(stem, rows)):
+                    return name, data
+        return f"{stem}.jsonl", as_lines(rows)
+
+
+def _span_columns(layout: Layout) -> list[str]:
+    return layout.used.get("spans", "").split(" and ")[:2]
+
+
+def _as_text(rows: RowsByKey, separator: str) -> bytes:
+    every_row = [cells for same in rows.values() for cells in same]
+    header = dict.fromkeys(column for cells in every_row for column in cells)
+    text = io.StringIO()
+    writer = csv.DictWriter(text, list(header), delimiter=separator, lineterminator="\n")
+    writer.writeheader()
+    writer.writerows(every_row)
+    return text.getvalue().encode()
+
+
+def _meaning(table: Table) -> list[tuple[Any, ...]]:
+    """Return what a job takes from a table."""
+    found = []
+    for key, clips in table.as_read.by_key.items():
+        for clip in clips:
+            filled = {column: cell for column, cell in clip.cells.items() if cell not in (None, "")}
+            found.append((key, clip.span, clip.caption or None, filled))
+    return found
