@@ -127,11 +127,11 @@ def _describe_data(config: TrainConfig, ranks: int | None) -> tuple[list[str], l
     """
     from model.training.family import family_class
     from model.training.stage_data.run_data import RunData
-    from model.training.stage_data.samples import stage_data
+    from model.training.stage_data.samples import stage_data, unused_data
     from model.training.stage_data.stage_shards import held_out_shards
 
-    pinned, lines, stages = RunData(config.output).pinned(config), [], []
-    motion = family_class(config.model.family).needs_motion
+    pinned, lines, stages = RunData(config.output).pinned(config), unused_data(config), []
+    family = family_class(config.model.family)
     try:
         held_out = held_out_shards(pinned)
     except (DataError, ValueError) as error:
@@ -140,8 +140,9 @@ def _describe_data(config: TrainConfig, ranks: int | None) -> tuple[list[str], l
         multiple = math.gcd(stage.height, stage.width, _LARGEST_SIZE_MULTIPLE)  # the model's own needs its weights
         try:
             data = stage_data(
-                pinned.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out, motion=motion
-            )
+                pinned.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out,
+                motion=family.needs_motion, resample=family.resamples,
+            )  # fmt: skip
         except (DataError, ValueError) as error:
             raise ConfigError(f"{_SOURCE}: stage {stage.name}: {error}") from error
         epochs = " and ".join(f"{usage.epochs:,.1f}" for usage in data.usage(stage.steps))

@@ -181,6 +181,9 @@ def template_command(presets: tuple[str, ...], tiny: bool) -> None:
 @click.option("--finetune", metavar="DECISION", help="For stage III; default: one with those of the preset finetune.")
 @click.option("--from", "start", metavar="MODEL", help="Fine-tune this model: a folder, a name on the hub, or a run.")
 @click.option("--all-weights", is_flag=True, help="With --from: train all weights, not a LoRA.")
+@click.option("--photos", metavar="FOLDER", multiple=True, help="With --from: also train on these captioned photos.")
+@click.option("--trigger-word", "--trigger", default="", metavar="WORD", help="With --from: goes before every caption.")
+@click.option("--trigger-alone", is_flag=True, help="With --trigger-word: it is the only caption.")
 def recipe_command(
     dataset: str,
     tiny: bool,
@@ -190,33 +193,45 @@ def recipe_command(
     mini: bool = False,
     start: str | None = None,
     all_weights: bool = False,
+    photos: tuple[str, ...] = (),
+    trigger_word: str = "",
+    trigger_alone: bool = False,
 ) -> None:
     """Print a configuration of the paper's three stages for DATASET, each with the clips of its own decision.
 
     A decision without shards of its own is read from those of an earlier stage.
 
     With --from, it has one stage instead, which fine-tunes Wan or SVD on the decision --finetune (default: the job's).
+    DATASET may then be a folder of photos with .txt captions. The exit code is 1 if the stage has no samples yet.
 
     Frames and sizes are fitted to the clips. What was fitted, what each stage loses, and the commands that make any
     missing export are printed to stderr.
     """
     if start and (tiny or mini or images or videos):
         raise click.UsageError("--from writes one stage, so it takes none of --tiny, --mini, --images and --videos")
-    if all_weights and not start:
-        raise click.UsageError("--all-weights goes with --from")
+    for flag, value in {"--all-weights": all_weights, "--photos": photos, "--trigger-word": trigger_word}.items():
+        if value and not start:
+            raise click.UsageError(f"{flag} goes with --from")
+    if trigger_alone and not trigger_word:
+        raise click.UsageError("--trigger-alone goes with --trigger-word")
     from model.training.tools.fine_tune import fine_tune
     from model.training.tools.recipe import recipe
 
     def act() -> None:
         named = {stage: name for stage, name in (("I", images), ("II", videos), ("III", finetune)) if name}
         if start:
-            made = fine_tune(dataset, start, decision=finetune, all_weights=all_weights)
+            made = fine_tune(
+                dataset, start, decision=finetune, all_weights=all_weights, photos=photos, trigger_word=trigger_word,
+                trigger_alone=trigger_alone,
+            )  # fmt: skip
         else:
             made = recipe(dataset, named, tiny=tiny, mini=mini)
         click.echo(made.text, nl=False)
         click.echo("\n".join(made.notes), err=True)
         if made.missing:
             click.echo("\n  ".join(["Run these, and then this command again:", *made.missing]), err=True)
+        if start and not made.has_samples:
+            sys.exit(1)
 
     explained(act)
 

@@ -1,6 +1,7 @@
 """Aspect-ratio buckets: sizes of about the same area, so that a portrait clip is not cropped to a strip.
 
-All samples of a batch have one shape, so a batch comes from one bucket (order.py).
+A stage may have each of them at several lengths. All samples of a batch have one shape, so a batch comes from one
+bucket (order.py).
 """
 
 from __future__ import annotations

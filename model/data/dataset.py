@@ -16,6 +16,7 @@ import numpy as np
 from torch.utils.data import Dataset
 
 from curation.clips.mask import MASK, Mask, parse_mask
+from curation.dataset.trigger_word import with_trigger
 from model.data.buckets import Bucket
 from model.data.decode import CannotRead, read_clip, read_image
 from model.data.latents import read_latents
@@ -52,12 +53,17 @@ class ClipDataset(Dataset[TrainingSample]):
         whole_clips: bool = False,
         near_keyframes: bool = False,
         accurate_colors: bool = True,
+        resample: bool = False,
+        trigger_word: str = "",
+        trigger_alone: bool = False,
     ) -> None:
         self.sources, self.plan, self.streams = sources, plan, streams
         self._rates_fps, self._random_crop = rates_fps, random_crop
         self._caption_weights, self._replace_bad = dict(caption_weights), replace_bad
         self._whole_clips, self._near_keyframes = whole_clips, near_keyframes
-        self.accurate_colors = accurate_colors
+        self.accurate_colors, self.resample = accurate_colors, resample
+        self._trigger_word = " ".join(trigger_word.split())
+        self.only_caption = self._trigger_word if trigger_alone else ""
         self._batch: Batch | None = None
 
     def __getitem__(self, where: tuple[int, int]) -> TrainingSample:
@@ -111,11 +117,11 @@ class ClipDataset(Dataset[TrainingSample]):
         row: dict[str, Any] = source.table.row(number)
         url, key, bucket = source.table.urls[source.table.shard_of(number)], row["key"], source.bucket
         data = member_of(url, row, "media")
-        meta = {} if row["json_offset"] is None else json.loads(member_of(url, row, "json"))
+        meta = _meta(url, row)
         crop = self.streams.draws(Purpose.CROP, ordinal) if self._random_crop else None
         sample = TrainingSample(
             ordinal, key, url, 1.0, _number(row["motion"]), self._caption(url, row, meta, ordinal),
-            _number(row["elevation_deg"]), None, meta=meta,
+            _number(row["elevation_deg"]), None, meta=meta, bucket=bucket,
         )  # fmt: skip
         kind = MEDIA[row["media"]]
         size = (bucket.height, bucket.width)
@@ -129,7 +135,7 @@ class ClipDataset(Dataset[TrainingSample]):
                 taken = read_clip(
                     data, bucket.frames, size, rates_fps=self._rates_fps, choose=draws, crop=crop,
                     whole=self._whole_clips, mask=_mask(meta), near_keyframes=self._near_keyframes,
-                    accurate=self.accurate_colors,
+                    accurate=self.accurate_colors, resample=self.resample,
                 )  # fmt: skip
         except CannotRead as error:
             raise SampleError(f"sample {key} of {url}: {error}") from error
@@ -140,19 +146,39 @@ class ClipDataset(Dataset[TrainingSample]):
             sample.source_times_s = start_s + taken.times_s
         return sample
 
+    def possible_captions(self, url: str, row: dict[str, Any]) -> list[str]:
+        """Return every caption that the sample with this row in a shard's index can get. Raises ShardError."""
+        texts, weights = self._captions(url, row, _meta(url, row))
+        return [text for text, weight in zip(texts, weights, strict=True) if weight]
+
     def _caption(self, url: str, row: dict[str, Any], meta: dict[str, Any], ordinal: int) -> str:
-        """One of the clip's captions, by weight among those there are; else its .txt, or the `caption` in its json."""
+        """Draw one of the sample's captions."""
+        texts, weights = self._captions(url, row, meta)
+        ends = np.cumsum(weights / weights.sum())
+        draw = self.streams.draws(Purpose.CAPTION, ordinal).random()
+        return texts[min(int(np.searchsorted(ends, draw, side="right")), len(texts) - 1)]
+
+    def _captions(self, url: str, row: dict[str, Any], meta: dict[str, Any]) -> tuple[list[str], np.ndarray]:
+        """Return the sample's captions with the trigger word, and their weights.
+
+        They are those of each kind that it has; else its .txt, or the `caption` in its json.
+        """
+        if self.only_caption:
+            return [self.only_caption], np.ones(1)
         there = [role for role in row["captions"] or [] if role in CAPTION_COLUMNS]
         if there and meta:
+            texts = [str(meta[CAPTION_COLUMNS[role]]) for role in there]
             weights = np.array([self._caption_weights.get(role, 0.0) for role in there])
-            if weights.sum() == 0:
-                weights = np.ones(len(there))
-            ends = np.cumsum(weights / weights.sum())
-            draw = self.streams.draws(Purpose.CAPTION, ordinal).random()
-            role = there[min(int(np.searchsorted(ends, draw, side="right")), len(there) - 1)]
-            return str(meta[CAPTION_COLUMNS[role]])
-        text = member_of(url, row, "txt") if row["captions"] and row["txt_offset"] is not None else b""
-        return text.decode("utf-8", errors="replace").strip() or (plain_caption(meta) if row["captions"] else "")
+        else:
+            txt = member_of(url, row, "txt") if row["captions"] and row["txt_offset"] is not None else b""
+            texts = [txt.decode("utf-8", errors="replace").strip() or (plain_caption(meta) if row["captions"] else "")]
+            weights = np.ones(1)
+        texts = [with_trigger(text, self._trigger_word) or self._trigger_word for text in texts]
+        return texts, weights if weights.any() else np.ones(len(texts))
+
+
+def _meta(url: str, row: dict[str, Any]) -> dict[str, Any]:
+    return {} if row["json_offset"] is None else dict(json.loads(member_of(url, row, "json")))
 
 
 def _mask(meta: dict[str, Any]) -> Mask:

@@ -2,21 +2,23 @@
 
 The rate is drawn per sample: one of rate/1, rate/2, ... that lies in the asked range and for which the clip is long
 enough. Micro-conditioning on fps (paper section 4, Appendix D) uses the rate *of the frames that were taken*, measured
-from their timestamps. Only the stretch from the key frame before the first wanted frame to the last one is decoded.
+from their timestamps. A model that is not told the rate can `resample`: where no such rate fits, it gets the nearest
+frames at the nearest rate of the range. Only the stretch from the key frame before the first wanted frame to the last
+one is decoded.
 """
 
 from __future__ import annotations
 
 import io
 from collections.abc import Iterator
-from contextlib import nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 import av
 import numpy as np
-from PIL import Image, ImageCms, ImageOps
+from PIL import ExifTags, Image, ImageCms, ImageOps
 
 from curation.clips.mask import Mask, draw_mask
 from curation.plural import plural
@@ -25,6 +27,9 @@ from curation.video.color import shown_frames, to_rgb
 _HEIC_BRANDS = (b"heic", b"heix", b"hevc", b"mif1", b"msf1")
 _NEAR_FRAMES = 4
 """So many frames after a keyframe, one is drawn an eighth as often as it. Chosen by `training_feed images`."""
+_EARLIER_BY_FRAMES = 0.05
+"""From 24 to 16 fps, every other time lies midway between two frames. Rounding must not choose, or motion jitters."""
+_TURNED_ORIENTATIONS = (5, 6, 7, 8)  # of EXIF, by a quarter turn
 _WITHOUT_PROBE = {
     "codec_whitelist": "none"
 }  # opening a file decodes its first keyframe, which is most of an image's cost
@@ -96,6 +101,7 @@ def read_clip(
     mask: Mask = (),
     near_keyframes: bool = False,
     accurate: bool = True,
+    resample: bool = False,
 ) -> Frames:
     """Decode `frames` frames from a clip.
 
@@ -109,6 +115,7 @@ def read_clip(
         mask: the clip's, which is scaled and cropped with its frames.
         near_keyframes: draw a single frame by `pick_near_keyframe`.
         accurate: as for `to_rgb`.
+        resample: as for `pick_frames`.
 
     Raises:
         CannotRead: not a video, or too short for the frames at any rate in the range.
@@ -128,7 +135,7 @@ def read_clip(
             elif whole:
                 wanted, fps = spread(pts * base, frames)
             else:
-                wanted, fps = pick_frames(pts * base, frames, rates_fps, choose)
+                wanted, fps = pick_frames(pts * base, frames, rates_fps, choose, resample=resample)
             return replace(_decode(container, stream, pts, wanted, size, crop, mask, accurate=accurate), fps=fps)
     except av.FFmpegError as error:
         raise CannotRead(f"cannot be decoded ({error})") from error
@@ -186,12 +193,18 @@ def whole_frame(data: bytes, at_s: float) -> np.ndarray:
 
 
 def pick_frames(
-    times_s: np.ndarray, frames: int, rates_fps: tuple[float, float], choose: np.random.Generator
+    times_s: np.ndarray,
+    frames: int,
+    rates_fps: tuple[float, float],
+    choose: np.random.Generator,
+    *,
+    resample: bool = False,
 ) -> tuple[np.ndarray, float]:
     """Which frames of a clip to take, (frames,) int64, and their rate.
 
     Args:
         times_s: presentation time of each frame, increasing.
+        resample: if every n-th frame does not fit, skip or repeat frames to reach the nearest rate in the range.
 
     Raises:
         CannotRead: too few frames.
@@ -209,6 +222,9 @@ def pick_frames(
         k for k in range(1, n // (frames - 1) + 1)
         if low * 0.99 <= native / k <= high * 1.01 and k * (frames - 1) <= n - 1
     ]  # fmt: skip
+    rate_fps = min(max(native, low), high)
+    if not strides and resample and native and (frames - 1) / rate_fps <= duration + 1 / native:
+        return _resampled(times_s, frames, rate_fps, choose), rate_fps
     if not strides:
         has = f"has {plural(n, 'frame')} at {native:.2f} fps"
         raise CannotRead(f"{has}: {frames} frames at {low:g} to {high:g} fps do not fit")
@@ -216,11 +232,23 @@ def pick_frames(
     span_s = (frames - 1) * stride / native
     latest = int(np.searchsorted(times_s, times_s[-1] - span_s + 0.5 / native, side="right"))
     start = times_s[choose.integers(max(1, min(latest, n - (frames - 1) * stride)))]
-    targets = start + np.arange(frames) * (stride / native)
-    right = np.clip(np.searchsorted(times_s, targets), 1, n - 1)
-    nearest = np.where(targets - times_s[right - 1] <= times_s[right] - targets, right - 1, right)
+    nearest = _nearest_frames(times_s, start + np.arange(frames) * (stride / native))
     taken = float(times_s[nearest[-1]] - times_s[nearest[0]])
     return nearest, (frames - 1) / taken if taken > 0 else native / stride
+
+
+def _resampled(times_s: np.ndarray, frames: int, rate_fps: float, choose: np.random.Generator) -> np.ndarray:
+    """Return the nearest frames to even times, from a random start."""
+    frame_s = float(times_s[-1] - times_s[0]) / (len(times_s) - 1)
+    offsets_s = np.arange(frames) / rate_fps
+    starts = int(np.searchsorted(times_s, times_s[-1] - offsets_s[-1] + frame_s / 4, side="right"))
+    start_s = times_s[choose.integers(max(1, starts))]
+    return _nearest_frames(times_s, start_s + offsets_s - _EARLIER_BY_FRAMES * float(np.diff(times_s).min()))
+
+
+def _nearest_frames(times_s: np.ndarray, targets_s: np.ndarray) -> np.ndarray:
+    right = np.clip(np.searchsorted(times_s, targets_s), 1, len(times_s) - 1)
+    return np.where(targets_s - times_s[right - 1] <= times_s[right] - targets_s, right - 1, right)
 
 
 def pick_near_keyframe(packets: list[tuple[int, bool]], choose: np.random.Generator) -> int:
@@ -322,13 +350,29 @@ def open_picture(source: str | Path | IO[bytes]) -> Image.Image:
         CannotRead: no image.
         FileNotFoundError
     """
+    with _opened_image(source) as opened:
+        image = _eight_bits(ImageOps.exif_transpose(opened))
+        image = _in_srgb(image, opened.info.get("icc_profile"))
+        if image.has_transparency_data:  # what lies below transparent pixels is arbitrary, often white or noise
+            image = Image.alpha_composite(Image.new("RGBA", image.size, "black"), image.convert("RGBA"))
+        return image.convert("RGB")
+
+
+def upright_size(file: IO[bytes]) -> tuple[int, int]:
+    """Return the width and height that `open_picture` would give, from the header alone. Raises CannotRead."""
+    with _opened_image(file) as opened:
+        width, height = opened.size
+        orientation = Image.Image.getexif(opened).get(ExifTags.Base.Orientation)  # a PNG's own method decodes it
+        is_turned = orientation in _TURNED_ORIENTATIONS and opened.format != "TIFF"  # Pillow has turned that size
+        return (height, width) if is_turned else (width, height)
+
+
+@contextmanager
+def _opened_image(source: str | Path | IO[bytes]) -> Iterator[Image.Image]:
+    """Open an image, and turn Pillow's errors in the block into CannotRead."""
     try:
         with Image.open(source) as opened:
-            image = _eight_bits(ImageOps.exif_transpose(opened))
-            image = _in_srgb(image, opened.info.get("icc_profile"))
-            if image.has_transparency_data:  # what lies below transparent pixels is arbitrary, often white or noise
-                image = Image.alpha_composite(Image.new("RGBA", image.size, "black"), image.convert("RGBA"))
-            return image.convert("RGB")
+            yield opened
     except FileNotFoundError:
         raise
     except Image.DecompressionBombError as error:
@@ -336,7 +380,8 @@ def open_picture(source: str | Path | IO[bytes]) -> Image.Image:
     except (OSError, ValueError, SyntaxError) as error:  # Pillow's readers of damaged files raise all of these
         if _is_heic(source):
             raise CannotRead("a HEIC photo, which cannot be read; convert it to JPEG or PNG") from error
-        raise CannotRead(f"not an image that can be read ({error})") from error
+        why = "its format is unknown" if isinstance(error, Image.UnidentifiedImageError) else error
+        raise CannotRead(f"not an image that can be read ({why})") from error
 
 
 def _is_heic(source: str | Path | IO[bytes]) -> bool:

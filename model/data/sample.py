@@ -8,6 +8,8 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
+from model.data.buckets import Bucket
+
 
 @dataclass
 class TrainingSample:
@@ -31,6 +33,7 @@ class TrainingSample:
     tensors: dict[str, Tensor] | None = None  # on the training device, in place of the arrays above (transfer.py)
     meta: dict[str, Any] = field(default_factory=dict)  # the clip's json
     source_times_s: np.ndarray | None = None  # of each frame in the source video, (T,); not known of latents
+    bucket: Bucket | None = None  # the shape in which it was read
 
 
 def signed(frames: Tensor) -> Tensor:

@@ -12,13 +12,15 @@ import pyarrow.compute as pc
 
 from curation.dataset.shard_summary import GROUPS, Block
 from curation.plural import agreeing, plural
-from model.data.buckets import nearest_size
+from model.data.buckets import Bucket, nearest_size
 from model.data.shards import MEDIA, DataError
 from model.data.table import SampleTable
 
 _USABLE = 255  # among the numbers of reasons
 _ANY_SIZE = ((1, 1),)
 _OTHER_LATENTS = "have latents of another shape"
+_OF_CLIPS = "labels of clips"  # the group `labels`, for reasons that hold for no photo
+ONE_FRAME = "have only one frame"
 MOSTLY_KEPT = 0.6
 """A crop that keeps less of the image is worth a warning. From 4:3 to 16:9 it keeps 0.75, from a square 0.56."""
 
@@ -41,6 +43,13 @@ class Wanted:
     motion: bool = True
     elevation: bool = False
     whole: bool = False  # frames spread over the whole clip, at any rate
+    shorter: tuple[int, ...] = ()  # lengths for the clips that are too short for `frames`, descending; 1 takes photos
+    resample: bool = False  # see `decode.pick_frames`
+
+    @property
+    def lengths(self) -> tuple[int, ...]:
+        """All lengths in frames, descending."""
+        return (self.frames, *self.shorter)
 
 
 @dataclass(frozen=True)
@@ -48,7 +57,7 @@ class Selection:
     """Usable samples, and how many fell out for which reason (the first that applies).
 
     Attributes:
-        counts: usable samples by shard and by the nearest of `sizes`, (shards, sizes).
+        counts: usable samples by shard and by bucket, (shards, buckets).
         excluded: samples that would suit the stage, and were taken out with `without`; ascending.
     """
 
@@ -75,12 +84,17 @@ class Selection:
         return int(self.members([shard])[place - ends[shard]])
 
     @property
+    def buckets(self) -> list[Bucket]:
+        """Each of its lengths at each of its sizes."""
+        return _buckets(self.wanted, self.image, self.sizes)
+
+    @property
     def samples(self) -> np.ndarray:
         """All of them, (M,) int64. This reads every index."""
         return self.members(range(len(self.counts)))
 
     def members(self, shards: Sequence[int], size: int | None = None) -> np.ndarray:
-        """The usable samples of these shards, in their order; with `size`, those nearest to `sizes[size]`.
+        """The usable samples of these shards, in their order; with `size`, those of `buckets[size]`.
 
         Raises:
             ShardError: a shard is not what was counted.
@@ -98,6 +112,14 @@ class Selection:
         (nearest,) = nearest_size(np.array([row["width"] or 1]), np.array([row["height"] or 1]), self.sizes)
         return self.sizes[int(nearest)]
 
+    def bucket_of(self, sample: int) -> Bucket:
+        """Return the shape in which a usable sample is taken."""
+        frames = self.buckets[0].frames
+        if self.wanted.shorter and not self.image:
+            row = self.table.index(shard := self.table.shard_of(sample)).slice(sample - self.table.starts[shard], 1)
+            frames = self.wanted.lengths[_length_numbers(row, self.wanted)[0]]
+        return Bucket(frames, *self.size_of(sample), image=frames == 1)
+
     def without(self, samples: np.ndarray, reason: str) -> Selection:
         """All but these samples, of which the usable ones are counted under `reason`.
 
@@ -109,14 +131,14 @@ class Selection:
         left = replace(self, counts=self.counts.copy(), excluded=np.union1d(self.excluded, samples))
         for shard in np.unique(np.searchsorted(self.table.starts, samples, side="right") - 1).tolist():
             (sizes,) = left._sizes_by_shard([shard])
-            left.counts[shard] = np.bincount(sizes[sizes >= 0], minlength=len(self.sizes))
+            left.counts[shard] = np.bincount(sizes[sizes >= 0], minlength=len(self.buckets))
         dropped = self.dropped | {reason: len(self) - len(left)}
         if not len(left):
             raise _none_usable(self.table, dropped, self.wanted)
         return replace(left, dropped=dropped)
 
     def _sizes_by_shard(self, shards: Sequence[int]) -> Iterator[np.ndarray]:
-        """For each shard, the number of each sample's size; negative for a sample that is not usable."""
+        """For each shard, the number of each sample's bucket; negative for a sample that is not usable."""
         reasons, classes = _classified(self.table.block_of(shards), self.wanted, self.image, self.sizes)
         at = 0
         for shard in shards:
@@ -131,7 +153,7 @@ class Selection:
 def select(
     table: SampleTable, wanted: Wanted, *, image: bool = False, sizes: Sequence[tuple[int, int]] = _ANY_SIZE
 ) -> Selection:
-    """The samples of which a stage can take its frames, by the nearest of `sizes` (height, width).
+    """The samples of which a stage can take its frames, by length and by the nearest of `sizes` (height, width).
 
     Where no sample has a motion score, as in the shards of other tools, none needs one.
 
@@ -141,12 +163,13 @@ def select(
     labels = (block.groups["labels"] for _, block in table.blocks(["labels"]))
     if wanted.motion and not any(values["has_motion"].to_numpy()[codes].any() for values, codes in labels):
         wanted = replace(wanted, motion=False)
-    counts = np.zeros((len(table.urls), len(sizes)), np.int64)
+    buckets = len(_buckets(wanted, image, sizes))
+    counts = np.zeros((len(table.urls), buckets), np.int64)
     dropped: dict[str, int] = {}
     cropped = Cropped()
     for shards, block in table.blocks(GROUPS):
         reasons, classes = _classified(block, wanted, image, list(sizes))
-        width = len(reasons) + len(sizes)
+        width = len(reasons) + buckets
         cells = np.repeat(np.arange(len(shards)) * width, block.shards["samples"].to_numpy())
         cells += classes
         found = np.bincount(cells, minlength=len(shards) * width).reshape(len(shards), width)
@@ -158,6 +181,11 @@ def select(
     if not counts.any():
         raise _none_usable(table, dropped, wanted)
     return Selection(table, wanted, image, list(sizes), counts, dropped, cropped)
+
+
+def _buckets(wanted: Wanted, image: bool, sizes: Sequence[tuple[int, int]]) -> list[Bucket]:
+    lengths = (1,) if image else wanted.lengths
+    return [Bucket(frames, *size, image=frames == 1) for frames in lengths for size in sizes]
 
 
 def _small_crops(block: Block, is_usable: np.ndarray, sizes: list[tuple[int, int]]) -> np.ndarray:
@@ -174,17 +202,26 @@ def _small_crops(block: Block, is_usable: np.ndarray, sizes: list[tuple[int, int
 def _classified(
     block: Block, wanted: Wanted, image: bool, sizes: list[tuple[int, int]]
 ) -> tuple[list[str], np.ndarray]:
-    """The reasons, and for each sample the number of its first one, or their count plus the number of its size."""
+    """The reasons, and for each sample the number of its first one, or their count plus the number of its bucket."""
     reasons: list[str] = []
     by_value = {name: np.full(len(coded.values), _USABLE, np.uint8) for name, coded in block.groups.items()}
+    labels_of_photos = by_value["labels"].copy()
     for group, where, reason in _tests(block, wanted, image):
-        by_value[group][where & (by_value[group] == _USABLE)] = len(reasons)
+        classes = by_value["labels" if group == _OF_CLIPS else group]
+        classes[where & (classes == _USABLE)] = len(reasons)
+        if group == "labels":
+            labels_of_photos[where & (labels_of_photos == _USABLE)] = len(reasons)
         reasons.append(reason)
     reasons.append(_OTHER_LATENTS)
     width, height = (np.nan_to_num(_numbers(block.groups["size"].values, side), nan=1) for side in GROUPS["size"])
     nearest = nearest_size(width, height, sizes)
     by_value["size"][:] = len(reasons) + nearest
     length, size, labels = (by_value[name].take(block.groups[name].codes) for name in GROUPS)
+    if wanted.shorter and not image:
+        numbers = _length_numbers(block.groups["length"].values, wanted).take(block.groups["length"].codes)
+        size += (np.maximum(numbers, 0) * len(sizes)).astype(np.uint8)
+        is_photo = np.array(wanted.lengths)[numbers] == 1
+        labels[is_photo] = labels_of_photos[block.groups["labels"].codes[is_photo]]
     is_latents = _among(block.groups["length"].values, "media", ["latents"])
     if is_latents.any() and tuple(sizes) != _ANY_SIZE:  # they can be neither scaled nor cropped
         is_other = (np.stack([height, width], axis=1) != np.array(sizes)[nearest]).any(axis=1)
@@ -196,23 +233,42 @@ def _tests(block: Block, wanted: Wanted, image: bool) -> Iterator[tuple[str, np.
     """For each reason to drop a sample: the group that decides it, the distinct values that have it, and its words."""
     lengths, labels = block.groups["length"].values, block.groups["labels"].values
     if wanted.frames > 1 and not image:
-        images = [extension for extension, kind in MEDIA.items() if kind == "image"]
-        yield "length", _among(lengths, "media", images), "have only one frame"
-        latents = _among(lengths, "media", ["latents"])
-        frames, rate = _numbers(lengths, "frames"), _numbers(lengths, "rate_fps")
-        known = np.isfinite(frames) & np.isfinite(rate) & ~latents
-        fit = frames >= wanted.frames if wanted.whole else fits(frames, rate, wanted.frames, wanted.rates_fps)
-        yield "length", known & ~fit, "are too short for the frames asked"
-        yield "length", latents & (frames < wanted.frames), "hold fewer precomputed frames than asked"
-        yield "length", latents & (frames > wanted.frames), "hold more precomputed frames than asked"
+        has_no_length, latents = _length_numbers(lengths, wanted) < 0, _among(lengths, "media", ["latents"])
+        yield "length", has_no_length & _is_image(lengths), ONE_FRAME
+        yield "length", has_no_length & ~latents, "are too short for the frames asked"
+        is_shorter = _numbers(lengths, "frames") < wanted.frames
+        yield "length", has_no_length & is_shorter, "hold fewer precomputed frames than asked"
+        yield "length", has_no_length, "hold more precomputed frames than asked"
         if wanted.motion:
-            yield "labels", ~labels["has_motion"].to_numpy(), "have no motion score"
+            yield _OF_CLIPS, ~labels["has_motion"].to_numpy(), "have no motion score"
     if wanted.camera:
-        yield "labels", ~_among(labels, "camera", wanted.camera), f"are not labelled {' or '.join(wanted.camera)}"
+        yield _OF_CLIPS, ~_among(labels, "camera", wanted.camera), f"are not labelled {' or '.join(wanted.camera)}"
     if wanted.caption:
         yield "labels", _among(labels, "captions", [""]), "have no caption"
     if wanted.elevation:
         yield "labels", ~labels["has_elevation"].to_numpy(), "have no elevation_deg"
+
+
+def _length_numbers(values: pa.Table, wanted: Wanted) -> np.ndarray:
+    """Return, for each row, the number of the longest of `wanted.lengths` that it can give, or -1."""
+    frames, rate = _numbers(values, "frames"), _numbers(values, "rate_fps")
+    is_image, is_latents = _is_image(values), _among(values, "media", ["latents"])
+    is_unknown = ~(np.isfinite(frames) & np.isfinite(rate))  # it is tried when its turn comes
+    numbers = np.full(len(values), -1, np.int8)
+    for number, length in enumerate(wanted.lengths):
+        if length == 1:
+            suits = is_image
+        elif wanted.whole:
+            suits = ~is_image & (is_unknown | (frames >= length))
+        else:
+            suits = ~is_image & (is_unknown | fits(frames, rate, length, wanted.rates_fps, resample=wanted.resample))
+        suits = np.where(is_latents, (frames == length) | np.isnan(frames), suits)
+        numbers[suits & (numbers < 0)] = number
+    return numbers
+
+
+def _is_image(values: pa.Table) -> np.ndarray:
+    return _among(values, "media", [extension for extension, kind in MEDIA.items() if kind == "image"])
 
 
 def _numbers(values: pa.Table, column: str) -> np.ndarray:
@@ -224,11 +280,16 @@ def _among(values: pa.Table, column: str, texts: Sequence[str]) -> np.ndarray:
     return np.asarray(pc.is_in(values[column], value_set=pa.array(texts, pa.string())).to_numpy(), dtype=bool)
 
 
-def fits(frames: np.ndarray, rate: np.ndarray, wanted: int, rates_fps: tuple[float, float]) -> np.ndarray:
-    """Whether a clip of constant rate holds `wanted` frames at some rate/k in the range (decode.pick_frames)."""
+def fits(
+    frames: np.ndarray, rate: np.ndarray, wanted: int, rates_fps: tuple[float, float], *, resample: bool = False
+) -> np.ndarray:
+    """Whether a clip of constant rate holds `wanted` frames at a rate in the range, as `decode.pick_frames` asks."""
     # The least stride that is slow enough gives the shortest stretch.
     stride = np.maximum(1, np.ceil(rate / (rates_fps[1] * 1.01) - 1e-9))
-    return (rate / stride >= rates_fps[0] * 0.99) & (stride * (wanted - 1) <= frames - 1)
+    fit = (rate / stride >= rates_fps[0] * 0.99) & (stride * (wanted - 1) <= frames - 1)
+    if resample:  # the last time may lie a little behind the last frame, which is still the nearest
+        fit |= (rate > 0) & ((wanted - 1) * rate / np.clip(rate, *rates_fps) <= frames - 1 + 0.25)
+    return np.asarray(fit)
 
 
 def _reasons(dropped: dict[str, int]) -> str:
@@ -246,6 +307,8 @@ def _none_usable(table: SampleTable, dropped: dict[str, int], wanted: Wanted) ->
             f"{agreeing(wanted.frames, 'are')} asked; the longest clip has "
             f"{plural(int(longest), 'frame')}. Ask for fewer frames, or raise the upper end of `fps`."
         )
+    if dropped.get(ONE_FRAME):
+        message += " Photos train in a stage with `frame_buckets: [1]`."
     if dropped.get("have no caption"):
         message += " Text-to-video needs captions: turn captioning on in the curation job, or train image_to_video."
         message += " `uncaptioned: train` trains without them."

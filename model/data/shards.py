@@ -4,7 +4,8 @@ A shard is a WebDataset tar: `<key>.mp4 .json .txt` one after the other (`.laten
 for images). Its index has one row per sample: offset, size and CRC-32 of every member, and what the trainer filters on.
 `clipmill train index` writes it beside the tar (`000000.tar` -> `000000.samples.parquet`). Where there is none it is
 made in memory: from the index that `clipmill export` left beside the tar (`000000.index.parquet`), or, for any other
-tar, by reading it once. Reading a sample is then one range read, on a local disk or through fsspec.
+tar, by reading it once. Reading a sample is then one range read, on a local disk or through fsspec. A folder of
+photos counts as one shard (photos.py).
 
 Every read checks the tar header in front of the member, and the CRC where the index has one: a shard that was replaced,
 truncated or damaged since it was indexed is an error that names the shard, never a wrong sample. A read that
@@ -44,6 +45,7 @@ from model.data.decode import measured_facts
 from model.data.faults import is_passing, retry
 from model.data.held import held_shard, list_held
 from model.data.input_storage import InputStorage, check_input
+from model.data.photos import has_photos, index_photos, is_photo_folder, photo_notes
 from model.data.retrying_storage import RetryingFile
 from model.data.strict_tar import strict_tar
 
@@ -100,6 +102,8 @@ class Shard:
 def find_shards(urls: Iterable[str]) -> list[str]:
     """Tar files named by paths, folders, globs or `{000..099}`, sorted. An export stands for its train split.
 
+    A folder that has photos and no tar is itself among them, with a slash at its end.
+
     Raises:
         ShardError: nothing there, or the store cannot be asked.
     """
@@ -109,7 +113,8 @@ def find_shards(urls: Iterable[str]) -> list[str]:
             urls_found = _find(InputStorage(url))
         if not urls_found:
             raise ShardError(
-                f"{url}: no shard there. Name a .tar, a folder of .tar files or a glob: what `clipmill export` writes"
+                f"{url}: no shard there. Name a .tar, a folder of .tar files or a glob: what `clipmill export` writes. "
+                "Or name a folder of photos"
             )
         found += urls_found
     return sorted(set(found))
@@ -140,6 +145,8 @@ def _find(storage: InputStorage) -> list[str]:
         return [path] if storage.exists() else []
 
     paths = storage.request(tars)
+    if not paths and storage.request(partial(_is_folder, fs, path)) and has_photos(storage):
+        paths = [f"{path.rstrip('/')}/"]
     return paths if storage.is_local else list(map(fs.unstrip_protocol, paths))
 
 
@@ -182,6 +189,11 @@ def open_shard(url: str) -> Shard:
     Raises:
         ShardError: the tar is missing, truncated or not a tar, or its size is not what was indexed.
     """
+    if is_photo_folder(url):
+        table = index_photos(url, SCHEMA)
+        if not len(table):
+            raise ShardError(f"{url}: no photo can be used: {'; '.join(photo_notes(table))}")
+        return Shard(url, 0, table)
     _opened.cache_clear()  # another file may have the name by now
     if held := held_shard(url):
         try:
@@ -264,6 +276,8 @@ def write_index(shard: Shard) -> str:
 
 def reindex(url: str) -> int:
     """Read a tar and write its full index beside it, whatever index there was; returns the number of samples."""
+    if is_photo_folder(url):
+        raise ShardError(f"{url}: a folder of photos needs no index; name it in `data.shards` as it is")
     shard = Shard(url, _size(url), scan_tar(url))
     write_index(shard)
     return int(shard.table.num_rows)
@@ -376,8 +390,21 @@ def folder_of(url: str) -> str:
 
 def member_of(url: str, row: Mapping[str, Any], kind: str) -> bytes:
     """The `media`, `json` or `txt` of the sample with this row in the index. Raises ShardError."""
+    if is_photo_folder(url):
+        return _read_photo(url, row) if kind == "media" else str(row["caption"]).encode()
     name = f"{row['key']}.{row['media'] if kind == 'media' else kind}"
     return read_member(url, name, row[f"{kind}_offset"], row[f"{kind}_size"], row[f"{kind}_crc32"])
+
+
+def _read_photo(folder: str, row: Mapping[str, Any]) -> bytes:
+    with suppress(FileNotFoundError):
+        data = InputStorage(folder).read(row["file"])
+        if len(data) == row["media_size"]:
+            return data
+    raise ShardError(
+        f"{folder}{row['file']} was changed or deleted during the run. Restore it, or let the run take the folder as "
+        "it is now with `clipmill train update`"
+    )
 
 
 def read_member(url: str, name: str, offset: int, size: int, crc32: int | None) -> bytes:

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property, lru_cache, partial
-from itertools import groupby
+from itertools import filterfalse, groupby
 from typing import Any
 
 import numpy as np
@@ -30,8 +30,9 @@ from model.data.faults import is_passing
 from model.data.held import list_held
 from model.data.input_storage import InputStorage
 from model.data.origins import removed_clips
+from model.data.photos import is_photo_folder
 from model.data.retrying_storage import RetryingFile
-from model.data.shards import DataError, ShardError, find_shards, folder_of, open_shard
+from model.data.shards import SCHEMA, DataError, ShardError, find_shards, folder_of, open_shard
 
 log = logging.getLogger("clipmill.train")
 _AT_ONCE = 8  # indexes
@@ -153,7 +154,8 @@ class SampleTable:
     @cached_property
     def table(self) -> pa.Table:
         """The index rows of all samples. This reads and holds every index."""
-        return pa.concat_tables(self.indexes(range(len(self.urls)))).combine_chunks()
+        indexes = self.indexes(range(len(self.urls)))
+        return pa.concat_tables(index.select(SCHEMA.names) for index in indexes).combine_chunks()
 
     @property
     def shard(self) -> np.ndarray:
@@ -259,7 +261,7 @@ def write_summaries(urls: Sequence[str]) -> Iterator[tuple[str, int]]:
                 names = [each.url.rpartition("/")[2] for each in opened]
                 yield shard_summary.summarize(names, [each.size for each in opened], [each.table for each in opened])
 
-    for folder, inside in groupby(sorted(urls, key=folder_of), folder_of):
+    for folder, inside in groupby(sorted(filterfalse(is_photo_folder, urls), key=folder_of), folder_of):
         shards, url = list(inside), f"{folder}/{shard_summary.NAME}"
         try:
             shard_summary.write_summary(Storage(folder), shard_summary.NAME, blocks(shards))

@@ -64,7 +64,10 @@ def held_out_losses(
                 )
             try:
                 model.check([stage])
-                found = stage_data(data, stage, seed=0, size_multiple=model.size_multiple, motion=model.needs_motion)
+                found = stage_data(
+                    data, stage, seed=0, size_multiple=model.size_multiple, motion=model.needs_motion,
+                    resample=model.resamples,
+                )  # fmt: skip
             except (ConfigError, ValueError) as error:
                 raise EvaluationError(f"{path}: {error}") from error
             check_autoencoder(found.table, model.autoencoder)

@@ -66,6 +66,8 @@ class Family:
     """Height and width in pixels must be multiples of this."""
     needs_motion: ClassVar[bool] = False
     """Whether clips without a motion score are left out."""
+    resamples: ClassVar[bool] = False
+    """Whether frames are skipped or repeated to reach the stage's `fps`. For a model that is not told a clip's rate."""
     autoencoder: Any = None
     """What `train precompute` encodes with (model/data/latents.py). None: the family reads no precomputed latents."""
 

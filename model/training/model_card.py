@@ -27,6 +27,7 @@ def model_card(trainer: StageTrainer) -> str:
         "Shards": ", ".join(_data_names(trainer)),
         "Clips": trainer.data.summary,
         "Samples": f"{plural(stage.frames, 'frame')} of {stage.width}x{stage.height}, at {rates} fps",
+        "Trigger word": stage.trigger_word and f"`{stage.trigger_word}`",
         "Training": f"{plural(trainer.step, 'step')} of {stage.global_batch}, learning rate {stage.learning_rate:g}",
     }
     lines = ["---", f"tags: [{', '.join(tags)}]", "---", "", f"# {stage.name}", ""]

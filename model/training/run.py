@@ -45,7 +45,7 @@ from model.training.run_file.config_file import ConfigError, check_ranks, render
 from model.training.stage import ClipsRemoved, StageTrainer, run_settings
 from model.training.stage_data.latents_check import check_autoencoder
 from model.training.stage_data.run_data import DataWatch, RunData
-from model.training.stage_data.samples import ACCURATE_COLORS, StageData, stage_data
+from model.training.stage_data.samples import ACCURATE_COLORS, RESAMPLES, StageData, stage_data, unused_data
 from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, forget_clips, held_out_shards
 from model.training.step.costs import MemoryEstimate
 from model.training.step.hardware import Hardware
@@ -386,7 +386,10 @@ def checked_data(config: TrainConfig, stage: StageConfig, model: Any) -> StageDa
             held_out=held_out, keep_overlap=began is not None and began.get(HELD_OUT) is None,
             keep_validation_side=began is not None and VALIDATION_SIDE not in began,
             accurate_colors=began is None or ACCURATE_COLORS in began, motion=family.needs_motion,
+            resample=family.resamples and (began is None or RESAMPLES in began),
         )  # fmt: skip
+        if stage.name == config.stages[0].name:
+            data.warnings += unused_data(config)
         others = [data.held_out, clips_to_sample(config.data, stage, data) if config.saving.validate_every else None]
         tables = {data.table, data.pictures, *(each.table for each in others if each is not None)}
         check_autoencoder(SampleTable.joined(sorted(tables, key=lambda table: table.urls)), family.autoencoder)

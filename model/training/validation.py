@@ -55,7 +55,8 @@ def validation_clips(data: DataConfig, stage: StageConfig, trained: Selection, *
         DataError: a shard cannot be used, or no clip suits the stage.
     """
     data = data_of(data, stage)
-    choose = partial(select, wanted=wanted_of(stage, motion=motion), sizes=trained.sizes)
+    wanted = wanted_of(stage, motion=motion, resample=trained.wanted.resample)
+    choose = partial(select, wanted=wanted, sizes=trained.sizes)
     if data.validation:
         return choose(SampleTable.open(data.validation))
     if held_out := held_out_folders(pattern for each in data.sets for pattern in each.shards):
@@ -82,7 +83,16 @@ def read_to_sample(reader: ClipDataset, clips: Selection, count: int, rank: int,
 
     each = max(1, math.ceil(count / world))
     # Ordinals of training samples are far below 2**62.
-    return [reader.read_first(from_(place), 2**62 + place) for place in range(rank * each, (rank + 1) * each)]
+    samples = [reader.read_first(from_(place), 2**62 + place) for place in range(rank * each, (rank + 1) * each)]
+    for sample in samples:
+        if sample.bucket and sample.bucket.image and clips.wanted.frames > 1:  # a photo has no rate for its video
+            sample.fps = sum(clips.wanted.rates_fps) / 2
+    return samples
+
+
+def _at_length_of(sample: TrainingSample, stage: StageConfig) -> StageConfig:
+    """Return the stage with the frames of a clip's bucket. A photo gets a video of the longest."""
+    return replace(stage, frames=sample.bucket.frames) if sample.bucket and not sample.bucket.image else stage
 
 
 class Validation:
@@ -109,7 +119,8 @@ class Validation:
         with log_folder(trainer.folder / SAMPLES) as folder, averaged, evaluating(trainer.family.network):
             for sample in self.samples:
                 try:
-                    made = trainer.family.sample(trainer.stage, sample, trainer.config, trainer.ranks.device)
+                    stage = _at_length_of(sample, trainer.stage)
+                    made = trainer.family.sample(stage, sample, trainer.config, trainer.ranks.device)
                 except SamplingError as error:  # its advice is for sampling alone
                     raise SamplingError(
                         f"step {step} of {trainer.stage.name} cannot be sampled for validation: {error}. "
@@ -118,7 +129,7 @@ class Validation:
                 if made is None:
                     continue
                 truth = self._truth(sample)
-                if truth is not None and trainer.stage.task != "text_to_video":
+                if truth is not None and len(truth) > 1 and trainer.stage.task != "text_to_video":
                     scores.append([psnr(made, truth), psnr(truth[:1].expand_as(truth), truth)])
                 picture = made if truth is None else torch.cat([truth.expand(len(made), -1, -1, -1), made], dim=-1)
                 key = sample.key[-24:].replace("/", "-")  # a key may name folders of its shard

@@ -5,6 +5,7 @@ committed videos are skipped, and everything after them is a function of the dat
 """
 
 import math
+import re
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -68,6 +69,13 @@ class Curation(Job):
 Steps = Sequence[Callable[[Curation], None]]
 
 
+def _way_for_photos(remarks: list[str]) -> str:
+    """The remarks count the files that were left out, by their suffix."""
+    if not re.search(r"\d \.(jpe?g|png|webp|avif|bmp|tiff?|hei[cf]) \(", " ".join(remarks)):
+        return ""
+    return ". Photos are not curated; train on them with `clipmill train recipe FOLDER --from MODEL`"
+
+
 def prepare(spec: Spec, show: Show = lambda progress: None, add: bool = False) -> tuple[Dataset, Named]:
     """All of the preflight that needs no cluster, cheapest first.
 
@@ -83,7 +91,9 @@ def prepare(spec: Spec, show: Show = lambda progress: None, add: bool = False) -
         hidden = any(f"{absolute(uri)}/".startswith(inside) for uri in spec.input.uris)
         why = f" outside of the output folder {spec.output}, which is not searched" if hidden else ""
         others = f" ({'; '.join(named.remarks)})" if named.remarks else ""
-        raise Refused(f"input: no video files in {', '.join(spec.input.uris)}{why}{others}")
+        raise Refused(
+            f"input: no video files in {', '.join(spec.input.uris)}{why}{others}{_way_for_photos(named.remarks)}"
+        )
     with suppress(OSError):  # of an output that open_output will refuse
         check_weights(with_former_models(spec), fetch=True)
     return Dataset(open_output(spec, add).root), named

@@ -6,10 +6,10 @@ import string
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
+from curation.dataset.trigger_word import has_trigger, with_placeholder_filled
 from curation.scorers.transcript import words
 from pipelines.catalog.dataset import DatasetError
 from pipelines.trainers import _facts
-from pipelines.trainers.captions import has_trigger, with_placeholder_filled
 from pipelines.trainers.target import PLAIN_TEMPLATE, QUOTED_DIALOGUE, Model
 
 OF_MODEL = "model"

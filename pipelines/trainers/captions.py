@@ -1,7 +1,6 @@
 """Which caption goes with a clip of a training set: one of the data set's own, a person's from a list, or none but the
 trigger word."""
 
-import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -9,13 +8,15 @@ from typing import Any
 from curation.dataset.lists import suffix_of
 from curation.dataset.plain_text import without_controls
 from curation.dataset.schema import CAPTIONS, clip_caption
+from curation.dataset.trigger_word import has_trigger as has_trigger
+from curation.dataset.trigger_word import with_placeholder_filled as with_placeholder_filled
+from curation.dataset.trigger_word import with_trigger
 from curation.scorers.captions.kinds import EDITED
 from pipelines.catalog.dataset import DatasetError
 from pipelines.trainers._caption_list import CaptionList
 
 Captioner = Callable[[Mapping[str, Any]], str]
 """From a clip's row to its caption, in one line; "" when it has none."""
-_PLACEHOLDER = "[trigger]"  # ai-toolkit's convention
 
 
 def captioner(which: str | None, trigger: str = "") -> Captioner:
@@ -38,20 +39,9 @@ def captioner(which: str | None, trigger: str = "") -> Captioner:
     def caption(row: Mapping[str, Any]) -> str:
         text = without_controls(chosen(row) or "")
         text = " ".join(text.split())  # trainers take a further line for a further caption
-        text = with_placeholder_filled(text, trigger)
-        return f"{trigger}, {text}" if trigger and text and not has_trigger(text, trigger) else text
+        return with_trigger(text, trigger)
 
     return caption
-
-
-def with_placeholder_filled(text: str, trigger: str) -> str:
-    """Without a trigger word `[trigger]` stays, for a trainer that fills it in."""
-    return text.replace(_PLACEHOLDER, trigger) if trigger else text
-
-
-def has_trigger(text: str, trigger: str) -> bool:
-    """Whether the text has it as a whole word, in any case. Scripts such as Chinese put no spaces around it."""
-    return bool(re.search(rf"(?<![a-z0-9_]){re.escape(trigger)}(?![a-z0-9_])", text, re.IGNORECASE))
 
 
 def generated_kind(which: str | None, row: Mapping[str, Any]) -> str | None:

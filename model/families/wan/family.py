@@ -44,6 +44,8 @@ _VALIDATION_SEED = 7
 class Wan(Family):
     """Wan's transformer with its frozen networks."""
 
+    resamples = True
+
     def __init__(self, model: WanModel) -> None:
         super().__init__(model.transformer.train())
         self._model, self.autoencoder, self.size_multiple = model, model.autoencoder, model.size_multiple
@@ -84,6 +86,9 @@ class Wan(Family):
                 raise ConfigError(f"stage {stage.name}: task: {stage.task}; Wan trains only `task: text_to_video`")
             if problem := why_not_frames(stage.frames):
                 raise ConfigError(f"stage {stage.name}: frames: {stage.frames}; {problem}")
+            for length in stage.frame_buckets:
+                if problem := why_not_frames(length):
+                    raise ConfigError(f"stage {stage.name}: frame_buckets: {length}; {problem}")
             if stage.learned_c_in is not None:
                 raise ConfigError(f"stage {stage.name}: learned_c_in is for SVD; leave this key out")
             if stage.lora is not None and stage.lora.all_layers:

@@ -48,6 +48,9 @@ _BEFORE_THEY_WERE_SETTINGS = {
     "schedule": "constant",
     "optimizer": "adamw",
     "image_frames": "any",
+    "frame_buckets": [],
+    "trigger_word": "",
+    "trigger_alone": False,
 }
 
 

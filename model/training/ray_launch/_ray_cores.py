@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from curation.cluster.nodes import RayNode
 from model.training.run_file.config import TrainConfig, auto_keys, data_of
-from model.training.step.layout import decoders_for
+from model.training.step.layout import AT_MOST_WORKERS, decoders_for
 
 _UNSEEN_NODE_CORES = 8  # for each GPU of a node that the autoscaler has yet to start; nearly all have as many
 
@@ -17,7 +17,7 @@ def with_cores(config: TrainConfig, nodes: Sequence[RayNode], ranks: int, *, gpu
     """
     room = _cores_per_gpu(nodes) if gpus else _cores_per_rank(nodes, ranks)
     if gpus and "workers" in auto_keys(config):
-        auto = tuple(key for key in config.auto if key != "workers")
+        auto = tuple(AT_MOST_WORKERS if key == "workers" else key for key in config.auto)
         config = replace(config, data=replace(config.data, workers=decoders_for(room)), auto=auto)
     decoders = max(data_of(config.data, stage).workers for stage in config.stages)
     return config, max(1, min(room, 1 + decoders))

@@ -19,7 +19,6 @@ import numpy as np
 import torch
 import torch.distributed as dist
 
-from model.data.buckets import Bucket
 from model.data.dataset import ClipDataset, Source
 from model.data.randomness import Purpose, Streams, ordinal_of
 from model.data.sample import TrainingSample
@@ -57,8 +56,7 @@ def fixed_reader(dataset: ClipDataset) -> ClipDataset:
 
 def source_of(clips: Selection, sample: int) -> Source:
     """The table and the shape in which a selected clip is read."""
-    frames = clips.wanted.frames
-    return Source(Bucket(frames, *clips.size_of(sample), image=frames == 1), clips.table)
+    return Source(clips.bucket_of(sample), clips.table)
 
 
 def spread_over(clips: Selection, count: int) -> list[int]:

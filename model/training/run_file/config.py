@@ -138,11 +138,14 @@ class StageConfig:
     ema_decay: float = 0.9999
     """Decay of the averaged weights; 0 keeps none. Warms up as min(decay, (1 + n) / (10 + n))."""
     fps: tuple[float, float] = (3.0, 30.0)
-    """Least and greatest rate at which frames are taken from a clip; the rate taken is what the model is told."""
+    """Least and greatest rate at which frames are taken from a clip. SVD takes every n-th frame, and is told the rate.
+    Where that does not fit, Wan takes the nearest frames, so [16, 16] trains any clip at 16 fps."""
     crop: Literal["random", "center"] = "random"
     """Where a clip of another shape is cropped, after scaling it to cover the size."""
     aspect_buckets: bool = False
     """Batches of other aspect ratios and the same area, so that little is cropped."""
+    frame_buckets: tuple[int, ...] = ()
+    """Lengths below `frames`, such as [49, 33]. Each clip trains at the longest that it can give, and photos at 1."""
     camera: tuple[str, ...] = ()
     """Only clips with one of these camera labels (for LoRAs); empty: all."""
     image_share: float = 0.0
@@ -155,6 +158,10 @@ class StageConfig:
     """Probability of each kind of caption, among those a clip has (Appendix C: CoCa, V-BLIP, LLM)."""
     uncaptioned: Literal["skip", "train"] = "skip"
     """Text-to-video skips clips without a caption, or trains on them with an empty one."""
+    trigger_word: str = ""
+    """Goes before every caption that lacks it, or in place of [trigger]. It is all of an empty caption."""
+    trigger_alone: bool = False
+    """The trigger word is every sample's only caption."""
     trainable: str = ".*"
     """Regular expression of the parameters that are trained; the rest is frozen."""
     lora: LoraConfig | None = None
@@ -166,13 +173,19 @@ class StageConfig:
     compute: StageComputeConfig | None = None
     """Keys of the run's `compute` with other values for this stage."""
 
+    @property
+    def lengths(self) -> tuple[int, ...]:
+        """`frames` and `frame_buckets`, the longest first."""
+        return tuple(sorted({self.frames, *self.frame_buckets}, reverse=True))
+
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
 class DataConfig:
     """Where the samples are."""
 
     shards: tuple[str, ...] = ()
-    """Shards written by `clipmill export` (or other WebDataset tars): files, folders or globs, also fsspec URLs."""
+    """Shards written by `clipmill export` (or other WebDataset tars): files, folders or globs, also fsspec URLs.
+    A folder of photos with .txt captions counts as a shard."""
     mix: tuple[ShardSet, ...] = ()
     """In place of `shards`, sets that are mixed by weight: [{shards: [A], weight: 3}, {shards: [B], weight: 1}]."""
     only: str = ""
@@ -184,8 +197,8 @@ class DataConfig:
     """Shards of held-out clips, for the held-out loss and validation samples; empty: the validation split of `shards`.
     Without either, training clips are sampled."""
     workers: int = 2
-    """Decoding processes per rank; 0 decodes in the training process. Does not change any result. `auto`: one for each
-    spare core of a GPU, and 2 on CPUs."""
+    """Decoding processes per rank; 0 decodes in the training process. Does not change any result. `auto`: as many as
+    a GPU's rate needs, within its spare cores; 2 on CPUs."""
     prefetch: int = 4
     """Micro-batches prepared ahead by each of them."""
     window_shards: int = 16

@@ -49,6 +49,7 @@ LEAST = {
 """The least value of each whole number that is not a stage's."""
 
 _CLASS_NAME = re.compile(r"\w+(\.\w+)*:\w+")
+_MOST_FRAME_BUCKETS = 8  # with all aspect ratios, a compiled block then has 63 shapes
 _LONGEST_NAME = 200
 """Bytes of a stage's name: file systems take 255, and its number and temporary endings come on top."""
 
@@ -251,6 +252,8 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
             raise ConfigError(f"{at}.final_learning_rate: needs `schedule: cosine` or `linear`")
         _check_data(data_of(config.data, stage), f"{at}.data" if stage.data else f"{source}: data")
         _check_captions(stage.caption_weights, at)
+        _check_trigger(stage, config.model.family, at)
+        _check_lengths(stage, config.model.family, at)
         try:
             re.compile(stage.trainable)
         except re.error as error:
@@ -335,6 +338,28 @@ def _check_captions(weights: Mapping[str, float], at: str) -> None:
             raise ConfigError(f"{at}.caption_weights.{kind}: {weight}; 0 or more")
     if not any(weights.values()):
         raise ConfigError(f"{at}.caption_weights: {dict(weights)}; one must be above 0")
+
+
+def _check_trigger(stage: StageConfig, family: str, at: str) -> None:
+    if stage.trigger_alone and not stage.trigger_word.strip():
+        raise ConfigError(f"{at}.trigger_alone: needs a `trigger_word`")
+    if stage.trigger_word and family == "svd" and stage.task != "text_to_video":
+        raise ConfigError(f"{at}.trigger_word: SVD reads no text in {stage.task}; leave this key out")
+
+
+def _check_lengths(stage: StageConfig, family: str, at: str) -> None:
+    at = f"{at}.frame_buckets: {list(stage.frame_buckets)}"
+    if not all(1 <= length <= stage.frames for length in stage.frame_buckets):
+        raise ConfigError(f"{at}; each from 1 to `frames`, which is the longest ({stage.frames})")
+    if len(stage.frame_buckets) > _MOST_FRAME_BUCKETS:
+        raise ConfigError(f"{at}; at most {_MOST_FRAME_BUCKETS} lengths")
+    if stage.frame_buckets and stage.task in ("interpolation", "orbit"):
+        raise ConfigError(f"{at}; {stage.task} trains at one length")
+    if 1 in stage.frame_buckets and family == "svd":
+        if stage.task != "text_to_video":
+            raise ConfigError(f"{at}; SVD's {stage.task} cannot learn from photos, as it reads no caption")
+        if stage.lora is not None and not stage.lora.all_layers:
+            raise ConfigError(f"{at}; photos skip the temporal layers, so their LoRA needs `lora.all_layers: true`")
 
 
 def check_ranks(config: TrainConfig, stage: StageConfig, world: int) -> None:

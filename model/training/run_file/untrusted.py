@@ -30,6 +30,7 @@ KEYS: dict[str, Kind] = {
     "StageConfig.name": "text",  # follows a number in a folder's name, and has no slash
     "StageConfig.camera": "text",
     "StageConfig.caption_weights": "text",
+    "StageConfig.trigger_word": "text",
     "StageConfig.trainable": "text",  # a regular expression, which only the run's own workers apply
     "TrainConfig.auto": "text",  # not a key of the file
 }

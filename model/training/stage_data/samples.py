@@ -20,17 +20,20 @@ from model.data.captions import advice
 from model.data.dataset import ClipDataset, Source
 from model.data.order import BatchPlan, EpochOrder, MixedOrder
 from model.data.overlap import second_copies, stale_latents
+from model.data.photos import is_photo_folder, photo_notes
 from model.data.randomness import Streams
-from model.data.selection import Selection, Wanted, select
-from model.data.shards import DataError, find_shards
+from model.data.selection import ONE_FRAME, Selection, Wanted, select
+from model.data.shards import DataError, find_shards, folder_of
 from model.data.table import SampleTable
-from model.training.run_file.config import DataConfig, StageConfig, data_of
+from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, data_of
 from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, OpenSet, StageShards
 
 _MIX_CYCLE = 100  # steps in which every shape gets its turns, so that the weights of a mix are met to a percent
 _STALE = "have stale latents"
 ACCURATE_COLORS = "data.accurate_colors"
 """A setting of checkpoints. A stage that 0.9 or an earlier version began has none, and keeps its darker frames."""
+RESAMPLES = "data.resamples"
+"""The same for `Family.resamples`. A stage that 0.10 began has none, and keeps leaving out clips of other rates."""
 
 
 class Usage(NamedTuple):
@@ -54,7 +57,7 @@ class _Shape(NamedTuple):
     """The samples of one bucket: from which sets they come, and the weight of each."""
 
     source: Source
-    size: int
+    size: int  # its number among the selections' buckets
     parts: list[_Chosen]
     weights: list[float]
 
@@ -98,6 +101,8 @@ class StageData:
             settings.pop(VALIDATION_SIDE, None)
         if self.dataset.accurate_colors:
             settings[ACCURATE_COLORS] = True
+        if self.dataset.resample:
+            settings[RESAMPLES] = True
         return settings
 
     def usage(self, steps: int) -> list[Usage]:
@@ -129,6 +134,7 @@ def stage_data(
     keep_validation_side: bool = False,
     accurate_colors: bool = True,
     motion: bool = True,
+    resample: bool = False,
 ) -> StageData:
     """Open the shards and lay out the stage's batches.
 
@@ -139,7 +145,7 @@ def stage_data(
         keep_overlap: train on these videos and on second copies of clips all the same, as earlier releases did.
         keep_validation_side: the same for videos of a validation split that have no held-out clip.
         accurate_colors: see `ACCURATE_COLORS`.
-        motion: as for `wanted_of`.
+        motion, resample: as for `wanted_of`.
 
     Raises:
         DataError: a shard cannot be used, or no sample suits the stage.
@@ -148,18 +154,18 @@ def stage_data(
     data, streams = data_of(data, stage), Streams(seed, stage.name)
     shards = StageShards.open(data, stage, held_out)
     choices = sizes(stage.height, stage.width, size_multiple, by_aspect=stage.aspect_buckets)
-    wanted = wanted_of(stage, motion=motion)
+    wanted = wanted_of(stage, motion=motion, resample=resample)
     choose = partial(
         _chosen, wanted=wanted, choices=choices, keep_overlap=keep_overlap, keep_validation_side=keep_validation_side
     )
     clips = choose(shards.sets)
-    shapes = _shapes(clips, shards.table, stage.frames)
+    shapes = _shapes(clips, shards.table)
     weights = [sum(shape.weights) for shape in shapes]
     summary = _summary(clips)
     pictures = shards.images.table if shards.images else shards.table
     if stage.frames > 1 and stage.image_share:
         images = choose([shards.images] if shards.images else shards.sets, image=True)
-        extra = _shapes(images, pictures, 1)
+        extra = _shapes(images, pictures)
         share = stage.image_share / (1 - stage.image_share) * sum(weights)
         weights += [share * sum(shape.weights) / sum(len(each.selection) for each in images) for shape in extra]
         shapes += extra
@@ -176,16 +182,21 @@ def stage_data(
         whole_clips=wanted.whole,
         near_keyframes=stage.image_frames == "near_keyframes",
         accurate_colors=accurate_colors,
+        resample=resample,
+        trigger_word=stage.trigger_word,
+        trigger_alone=stage.trigger_alone,
     )
-    if len(shapes) > 1:
+    if len(shapes) > 1 or shapes[0].source.bucket.frames != stage.frames:
         sized = (f"{shape.source.bucket} ({len(order)})" for shape, order in zip(shapes, orders, strict=True))
         summary += " in shapes " + ", ".join(sized)
     warnings = _crop_warning(clips, stage) + _latents_warning(clips) + _motion_warning(clips, wanted)
+    warnings += _photo_warnings(shards, clips, shapes, stage) + _unused_warnings(shapes)
     if (keep_overlap or keep_validation_side) and _summary(_chosen(shards.sets, wanted, choices)) != _summary(clips):
         warnings.append(
             "its checkpoint is of a release that trained on held-out videos or on second copies of clips, so it keeps "
             "doing that, and its held-out loss may be too low. A new `output` leaves them out"
         )
+    reads_captions = stage.task == "text_to_video" and not stage.trigger_alone
     return StageData(
         dataset=dataset,
         table=shards.table,
@@ -194,7 +205,7 @@ def stage_data(
         pictures=pictures,
         fingerprint=shards.fingerprint(),
         summary=summary,
-        advice=advice(shards.table, stage.caption_weights) if stage.task == "text_to_video" else "",
+        advice=advice(shards.table, stage.caption_weights) if reads_captions else "",
         shards=shards,
         selections=[each.selection for each in clips],
         shapes=shapes,
@@ -238,18 +249,17 @@ def _summary(chosen: list[_Chosen]) -> str:
     return " + ".join(str(each.selection) for each in chosen)
 
 
-def _shapes(chosen: list[_Chosen], table: SampleTable, frames: int) -> list[_Shape]:
+def _shapes(chosen: list[_Chosen], table: SampleTable) -> list[_Shape]:
     """The buckets that have samples. The weights of all add up to the number of samples."""
     samples = sum(len(each.selection) for each in chosen)
     total_weight = sum(each.source.weight for each in chosen)
     shapes = []
-    for size, (height, width) in enumerate(chosen[0].selection.sizes):
+    for size, bucket in enumerate(chosen[0].selection.buckets):
         parts = [each for each in chosen if each.selection.counts[:, size].any()]
         per_sample = [each.source.weight / total_weight * (samples / len(each.selection)) for each in parts]
         counts = [int(each.selection.counts[:, size].sum()) for each in parts]
         if parts:
-            source = Source(Bucket(frames, height, width, image=frames == 1), table)
-            shapes.append(_Shape(source, size, parts, np.multiply(per_sample, counts).tolist()))
+            shapes.append(_Shape(Source(bucket, table), size, parts, np.multiply(per_sample, counts).tolist()))
     return shapes
 
 
@@ -305,6 +315,54 @@ def _motion_warning(chosen: list[_Chosen], wanted: Wanted) -> list[str]:
     ]
 
 
+def _photo_warnings(shards: StageShards, chosen: list[_Chosen], shapes: list[_Shape], stage: StageConfig) -> list[str]:
+    warnings = []
+    for table in [shards.table, *([shards.images.table] if shards.images else [])]:
+        for shard, url in enumerate(table.urls):
+            if is_photo_folder(url):
+                warnings += [f"{url}: {note}" for note in photo_notes(table.index(shard))]
+    left_out = sum(each.selection.dropped.get(ONE_FRAME, 0) for each in chosen)
+    if left_out and (shards.images or not stage.image_share):
+        photos = plural(left_out, "photo is", "photos are")
+        warnings.append(f"{photos} left out; `frame_buckets: {[*stage.lengths[1:], 1]}` trains on photos too")
+    if stage.task == "image_to_video" and any(shape.source.bucket.image for shape in shapes):
+        warnings.append("a photo has no next frame, so photos train without a given image, as text to image")
+    return warnings
+
+
+def _unused_warnings(shapes: list[_Shape]) -> list[str]:
+    """Name each folder from which the stage takes no sample. Clips that their latents replace do not count."""
+    selections = {id(part.selection): part.selection for shape in shapes for part in shape.parts}.values()
+    named, used = set[str](), set[str]()
+    for selection in selections:
+        folders = list(map(folder_of, selection.table.urls))
+        named.update(folders)
+        used.update(itertools.compress(folders, selection.counts.any(axis=1)))
+    if named == used or any(each.table.shards_of_latents() for each in selections):
+        return []
+    return [f"the run file names {folder}, but this stage takes no sample from it" for folder in sorted(named - used)]
+
+
+def unused_data(config: TrainConfig) -> list[str]:
+    """Return a sentence for each key of `data` whose shards or photos no stage opens."""
+    trained, as_images, named_images = set[str](), set[str](), set(config.data.images)
+    for stage in config.stages:
+        data = data_of(config.data, stage)
+        trained.update(pattern for each in data.sets for pattern in each.shards)
+        named_images.update(data.images)
+        if stage.frames > 1 and stage.image_share:
+            as_images.update(data.images)
+    notes = []
+    if unused := {pattern for each in config.data.sets for pattern in each.shards} - trained - as_images:
+        notes.append(f"no stage trains on {', '.join(sorted(unused))} of the run's `data`, as each has data of its own")
+    if unused := named_images - trained - as_images:
+        notes.append(
+            f"no stage trains on {', '.join(sorted(unused))} of `data.images`. Set a stage's `image_share`, or move "
+            "them to `data.shards` and set `frame_buckets: [1]`"
+        )
+    return notes
+
+
 def _held_out_clips(
     data: DataConfig, wanted: Wanted, choices: list[tuple[int, int]], held_out: Sequence[str]
 ) -> Selection | None:
@@ -321,17 +379,19 @@ def _held_out_clips(
     return None
 
 
-def wanted_of(stage: StageConfig, *, motion: bool = True) -> Wanted:
-    """What a stage needs of a clip. `motion`: its model is told the motion score."""
+def wanted_of(stage: StageConfig, *, motion: bool = True, resample: bool = False) -> Wanted:
+    """What a stage needs of a clip. `motion`: its model is told the motion score. `resample`: `Family.resamples`."""
     orbit = stage.task == "orbit"
     return Wanted(
         frames=stage.frames,
         rates_fps=stage.fps,
         camera=stage.camera,
-        caption=stage.task == "text_to_video" and stage.uncaptioned == "skip",
+        caption=stage.task == "text_to_video" and stage.uncaptioned == "skip" and not stage.trigger_alone,
         motion=motion and not orbit,
         elevation=orbit,
         whole=orbit,
+        shorter=stage.lengths[1:],
+        resample=resample,
     )
 
 

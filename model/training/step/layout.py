@@ -30,6 +30,11 @@ LEAST_MICRO_STEP_S = 0.25
 """The host needs about this long to launch a pass of the published network, whatever the batch."""
 MOST_DECODERS = 32
 """An H100 takes about 560 images a second in stage I, and a core decodes about 30."""
+AT_MOST_WORKERS = "at most workers"
+"""In `TrainConfig.auto`: a launcher has set `data.workers` to the cores that it reserves, and a stage may use fewer."""
+_FRAME_CPU_S = 0.1  # three times the cost at 720p (`training_feed loader`), which leaves room for larger sources
+_LEAST_SAMPLE_CPU_S = 0.5  # for a phone's photo, or a frame long after its keyframe
+_FEW_DECODERS = 4  # they also wait for a store
 _GPU_FILL, _CPU_FILL = 0.8, 0.5  # of the memory; the rest is for workspaces, fragmentation and NCCL, or for decoders
 _SHRINK = 0.85  # of the estimate, after a layout has run out of memory
 _CHUNK_PIXELS = 4 * 576 * 1024  # enough to fill a GPU
@@ -82,8 +87,7 @@ class Layout:
     @property
     def most_samples_per_s(self) -> float:
         """What one GPU takes at the assumed MFU, if the autoencoder and communication cost nothing."""
-        micro_batch = self.compute.micro_batch
-        return micro_batch / max(micro_batch * self.planner.sample_s, LEAST_MICRO_STEP_S)
+        return self.planner.most_samples_per_s(self.compute.micro_batch)
 
     def applied_to(self, config: TrainConfig) -> TrainConfig:
         """Return the run as this stage sees it, with no key left on `auto`."""
@@ -152,6 +156,8 @@ class Planner:
         exact = given.exact if given.exact is not None else not hardware.has_gpus and given.replicate == 1
         self._given = replace(given, exact=exact, defer_reduce=given.defer_reduce and not exact)
         self._auto = auto_keys(config, self._stage)
+        has_own_workers = self._stage.data is not None and self._stage.data.workers is not None
+        self._may_use_fewer_workers = AT_MOST_WORKERS in config.auto and not has_own_workers
         if exact or not workload.counts_activations:
             self._auto &= {"workers", "prefetch"}
         self._part = math.ceil(self._stage.global_batch / hardware.ranks)
@@ -168,7 +174,9 @@ class Planner:
             compute = replace(compute, encode_chunk=self._chunk(compute, budget, most_chunk))
         workers, prefetch = self._data.workers, self._data.prefetch
         if "workers" in self._auto and self.hardware.has_gpus:
-            workers = decoders_for(self.hardware.cores)
+            workers = min(decoders_for(self.hardware.cores), self._needed_decoders(compute))
+        elif self._may_use_fewer_workers and self.hardware.has_gpus:
+            workers = min(workers, self._needed_decoders(compute))
         if "prefetch" in self._auto and workers > 2:
             prefetch = max(2, _BATCHES_AHEAD // workers)
         return Layout(compute, workers, prefetch, self)
@@ -178,6 +186,17 @@ class Planner:
         """The time of one sample's arithmetic on a GPU, at the assumed MFU."""
         assert self.hardware.peak_tflops is not None
         return self.workload.sample_flops / (ASSUMED_MFU * self.hardware.peak_tflops * 1e12)
+
+    def most_samples_per_s(self, micro_batch: int) -> float:
+        """Return what one GPU takes at the assumed MFU."""
+        return micro_batch / max(micro_batch * self.sample_s, LEAST_MICRO_STEP_S)
+
+    def _needed_decoders(self, compute: ComputeConfig) -> int:
+        """Return how many keep up with a GPU. Each further one only holds decoded clips in the host's memory."""
+        if self.hardware.peak_tflops is None:
+            return MOST_DECODERS
+        sample_cpu_s = max(_LEAST_SAMPLE_CPU_S, self.workload.largest_first[0].frames * _FRAME_CPU_S)
+        return max(_FEW_DECODERS, math.ceil(self.most_samples_per_s(compute.micro_batch) * sample_cpu_s))
 
     def memory(self, compute: ComputeConfig) -> MemoryEstimate:
         """Return what one rank needs."""

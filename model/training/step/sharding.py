@@ -35,7 +35,7 @@ KEPT = {
     aten._scaled_dot_product_cudnn_attention.default,
     aten._scaled_dot_product_flash_attention_for_cpu.default,
 }
-_MOST_SHAPES = 16  # of a stage: its buckets, of clips and of images
+_MOST_SHAPES = 70  # of a stage: its aspect ratios at each of its lengths, and as images
 _ALIGNMENT_BYTES = 64  # of the tensors that PyTorch allocates on CPUs
 
 

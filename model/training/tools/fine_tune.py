@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 import os
 import shlex
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import asdict, replace
 from itertools import count
 from pathlib import Path
@@ -16,21 +18,24 @@ import yaml
 from curation.dataset.storage import Storage
 from model.data._splits import held_out_folders
 from model.data.buckets import nearest_size, sizes
+from model.data.photos import is_photo_folder
+from model.data.shards import ShardError, find_shards
 from model.data.table import SampleTable
 from model.training.checkpoints.results import trained_as
 from model.training.family import FineTuning, family_class
 from model.training.run_file.config import FAMILIES, DataConfig, StageConfig
 from model.training.run_file.config_file import ConfigError, parse_config
-from model.training.run_file.data_sources import redirected, redirected_data
+from model.training.run_file.data_sources import redirected_data
+from model.training.tools._lengths import with_lengths
 from model.training.tools.recipe import (
-    _ENOUGH,
     _PARTS,
     Recipe,
-    _counts,
+    _add_counts,
     _decision_for,
     _decisions,
     _distinct,
     _fitted,
+    _fitted_frames,
     _missing,
 )
 from model.training.tools.trained_models import finished_model
@@ -40,8 +45,9 @@ _EPOCHS, _FEWEST_STEPS, _MOST_STEPS = 10, 500, 5000
 _VALIDATIONS, _FEWEST_BETWEEN_VALIDATIONS = 10, 10  # in a run; steps
 _HELD_OUT_CLIPS = 8  # each costs four forward passes, and a step about three
 _SAME_ASPECT = 0.1  # relative difference; 16:9 clips keep the model's 832x480
+_COMMENTS_IF_SET = {"frame_buckets": "each shorter clip trains at the longest of these that it has, and photos at 1"}
 _COMMENTS = {
-    "frames": "",
+    "frames": "the longest",
     "height": "",
     "width": "",
     "fps": "least and greatest rate at which frames are taken",
@@ -56,54 +62,93 @@ _COMMENTS = {
 
 def fine_tune(
     dataset: str, start: str, *, decision: str | None = None, all_weights: bool = False, steps: int | None = None,
-    global_batch: int = 1,
+    global_batch: int = 1, photos: Sequence[str] = (), trigger_word: str = "", trigger_alone: bool = False,
 ) -> Recipe:  # fmt: skip
     """Return the run file.
 
     Args:
+        dataset: the output of `clipmill curate`, or a folder of photos.
         start: a model's folder, its name on the hub, or a run of our own.
         decision: default: the job's own.
+        photos: folders to train on beside the clips.
+        trigger_word, trigger_alone: the stage's keys.
 
     Raises:
         ConfigError, ModelDirectoryError: no dataset, no such decision, or no model that can be trained.
-        DataError: the export cannot be read.
+        DataError: the export or the photos cannot be read.
     """
-    storage, made = Storage(dataset), Recipe()
-    records = _decisions(storage)
-    if not records:
-        raise ConfigError(f"{dataset}: no dataset with a decision; name the output of `clipmill curate`")
-    name = decision or _decision_for(_PARTS[0], records)
-    if name not in records:
-        raise ConfigError(f"{dataset} has no decision {name!r}; there are: {', '.join(records)}")
+    made = Recipe()
+    for folder in photos:
+        if not _has_only_photos(folder):
+            raise ConfigError(f"--photos {folder}: no folder with photos directly in it")
+    if decision is None and _has_only_photos(dataset):
+        name, to_export, exports, photos = "", [], [], [dataset, *photos]
+    else:
+        name, to_export = _decision_and_missing(dataset, decision)
+        exports = [f"{dataset.rstrip('/')}/shards/{name}"]
     if os.path.exists(start):
         start = str(finished_model(Path(start)))
     family, usual = _recognized(start)
     stage = _usual_stage(usual, start, all_weights=all_weights)
+    stage = replace(stage, trigger_word=trigger_word, trigger_alone=trigger_alone, frame_buckets=(1,) if photos else ())
     if not os.path.exists(start):
         folder = start.rpartition("/")[2]
         if not os.path.exists(folder):
             made.missing.append(shlex.join(["hf", "download", start, *usual.download, "--local-dir", folder]))
         start = folder
 
-    shards, motion = f"{dataset.rstrip('/')}/shards/{name}", family_class(family).needs_motion
-    to_export = _missing(storage, dataset, name, records)
+    model, shards = {"family": family, "start": start}, [*exports, *photos]
+    parse_config(_run_file(stage, usual, model, shards), f"--from {start}")  # refuses what this model cannot learn
+    of_model = {"motion": family_class(family).needs_motion, "resample": family_class(family).resamples}
     made.missing += to_export
-    made.notes.append(f"{start} is of the family {family}; the clips are those of the decision {name}")
+    of_clips = f"; the clips are those of the decision {name}" if exports else ""
+    made.notes.append(f"{start} is of the family {family}{of_clips}")
     if not to_export:
-        table = SampleTable.open(redirected_data(DataConfig(shards=(shards,))).shards)
-        stage = _fitted_to(table, stage, usual, made.notes, motion=motion)
-        if stage.uncaptioned == "train":
-            made.missing.append(shlex.join(["clipmill", "score", dataset, "--set", "models.profile=small"]))
-            made.missing.append(shlex.join(["clipmill", "export", dataset, "--decision", name]))
-            made.notes.append("the profile small writes drafts of captions; docs/captions.md has better models")
+        table = SampleTable.open(redirected_data(DataConfig(shards=tuple(shards))).shards)
+        stage = _fitted_to(table, stage, usual, made.notes, **of_model)
+        if stage.uncaptioned == "train" and not trigger_word:
+            made.notes.append("with `--trigger-word WORD`, that word is the caption of each sample that has none")
+            if exports and _has_uncaptioned_clips(table):
+                made.missing.append(shlex.join(["clipmill", "score", dataset, "--set", "models.profile=small"]))
+                made.missing.append(shlex.join(["clipmill", "export", dataset, "--decision", name]))
+                made.notes.append("the profile small writes drafts of captions; docs/captions.md has better models")
     steps = steps or max(1, stage.steps // global_batch)
     stage = replace(stage, steps=steps, global_batch=global_batch, warmup_steps=min(stage.warmup_steps, steps // 10))
-    made.text = _run_file(stage, usual, {"family": family, "start": start}, shards)
+    made.text = _run_file(stage, usual, model, shards)
     if not to_export:
-        made.notes += _counts(redirected(parse_config(made.text)), usual.size_multiple, motion=motion)
-        if not held_out_folders([shards]):
+        _add_counts(made, usual.size_multiple, **of_model)
+        if exports and not held_out_folders(exports):
             made.notes.append("for a held-out loss, decide with `--validation 10%`, and export again")
     return made
+
+
+def _has_only_photos(folder: str) -> bool:
+    """Return whether the trainer takes a folder for one of photos, and it is no dataset."""
+    if _decisions(Storage(folder)):
+        return False
+    with suppress(ShardError):
+        return all(map(is_photo_folder, find_shards([folder])))
+    return False
+
+
+def _decision_and_missing(dataset: str, decision: str | None) -> tuple[str, list[str]]:
+    """Return the name of the decision, and the commands that its export still needs."""
+    storage = Storage(dataset)
+    records = _decisions(storage)
+    if not records:
+        raise ConfigError(
+            f"{dataset}: no dataset with a decision; name the output of `clipmill curate`, or a folder of photos"
+        )
+    name = decision or _decision_for(_PARTS[0], records)
+    if name not in records:
+        raise ConfigError(f"{dataset} has no decision {name!r}; there are: {', '.join(records)}")
+    return name, _missing(storage, dataset, name, records)
+
+
+def _has_uncaptioned_clips(table: SampleTable) -> bool:
+    clips = SampleTable.of([url for url in table.urls if not is_photo_folder(url)])
+    labels = _distinct(clips, "labels", ("captions",))
+    return bool(labels["count"][labels["captions"] == ""].any())
 
 
 def _recognized(start: str) -> tuple[str, FineTuning]:
@@ -131,17 +176,17 @@ def _usual_stage(usual: FineTuning, start: str, *, all_weights: bool) -> StageCo
 
 
 def _fitted_to(
-    table: SampleTable, stage: StageConfig, usual: FineTuning, notes: list[str], *, motion: bool
+    table: SampleTable, stage: StageConfig, usual: FineTuning, notes: list[str], **of_model: bool
 ) -> StageConfig:
-    if usual.fps is not None:
-        stage = replace(stage, fps=_nearest_rates(table, usual.fps))
-        if stage.fps != (usual.fps, usual.fps):
-            notes.append(f"{stage.name}: fps: {list(stage.fps)}, as near to {usual.fps:g} as the clips' frames allow")
+    if stage.task in ("interpolation", "orbit"):
+        stage = replace(stage, **_fitted_frames(stage, table, notes))
+    else:
+        stage = with_lengths(stage, table, notes, frame_step=usual.frame_step, resample=of_model["resample"])
     height, width = _most_common_shape(table, stage, usual.size_multiple)
     if (height, width) != (stage.height, stage.width):
         stage = replace(stage, height=height, width=width)
         notes.append(f"{stage.name}: an aspect ratio of {width / height:.2f}, the nearest to that of most clips")
-    changes = _fitted(stage, table, usual.size_multiple, notes, frame_step=usual.frame_step, motion=motion)
+    changes = _fitted(stage, table, usual.size_multiple, notes, **of_model)
     steps = min(max(round(_EPOCHS * len(table), -2), _FEWEST_STEPS), _MOST_STEPS)
     return replace(stage, **changes, steps=steps)
 
@@ -156,23 +201,11 @@ def _most_common_shape(table: SampleTable, stage: StageConfig, multiple: int) ->
     return choices[int(clips.argmax())]
 
 
-def _nearest_rates(table: SampleTable, fps: float) -> tuple[float, float]:
-    """Return the range in which most clips come nearest to a rate. Only every n-th frame of a clip can be taken."""
-    lengths = _distinct(table, "length", ("rate_fps",))
-    is_known = lengths["rate_fps"] > 0
-    rates, counts = lengths["rate_fps"][is_known], lengths["count"][is_known]
-    if not counts.sum():
-        return fps, fps
-    nearest, rare = rates / np.maximum(1, np.round(rates / fps)), (1 - _ENOUGH) / 2
-    least, most = np.quantile(nearest, [rare, 1 - rare], weights=counts, method="inverted_cdf")
-    return math.floor(least * 10) / 10, math.ceil(most * 10) / 10
-
-
-def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shards: str) -> str:
+def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shards: list[str]) -> str:
     every = max(_FEWEST_BETWEEN_VALIDATIONS, stage.steps // _VALIDATIONS)
     head = {
         "output": _unused(f"runs/{stage.name}"),
-        "data": {"shards": [shards], "bad_sample": "replace"},
+        "data": {"shards": shards, "bad_sample": "replace"},
         "model": model,
         "compute": {"frozen_precision": "bf16"},
         "saving": {"every": every, "validate_every": every, "validation_clips": 1, "held_out_clips": _HELD_OUT_CLIPS},
@@ -190,7 +223,8 @@ def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shar
     for key, value in values.items():
         if value is not None and (key in _COMMENTS or key == "task" or value != defaults[key]):
             first, *rest = _block({key: list(value) if isinstance(value, tuple) else value})
-            comment = f"  # {_COMMENTS[key]}" if _COMMENTS.get(key) else ""
+            words = _COMMENTS.get(key) or _COMMENTS_IF_SET.get(key)
+            comment = f"  # {words}" if words else ""
             lines += [f"    {first}{comment}", *(f"    {line}" for line in rest)]
     return "\n".join(lines) + "\n"
 

@@ -121,6 +121,7 @@ def precompute(config: TrainConfig, stage_name: str | None, output: str, *, rank
         size_multiple=model.size_multiple,
         held_out=held_out,
         motion=model.needs_motion,
+        resample=model.resamples,
     )
     if latents := data.table.shards_of_latents():
         shard = data.table.urls[latents[0]]

@@ -23,7 +23,7 @@ from model.data.selection import fits, select
 from model.data.shards import DataError
 from model.data.subset import subset_index
 from model.data.table import SampleTable
-from model.training.run_file.config import DataConfig, StageConfig, TrainConfig
+from model.training.run_file.config import DataConfig, StageConfig
 from model.training.run_file.config_file import ConfigError, parse_config
 from model.training.run_file.data_sources import redirected, redirected_data
 from model.training.run_file.presets import DOCS, preset
@@ -94,11 +94,16 @@ _MINI = {
 
 @dataclass
 class Recipe:
-    """A run file, what to know about it, and the commands that must run before it can."""
+    """A run file, what to know about it, and the commands that must run before it can.
+
+    Attributes:
+        has_samples: false if an export is missing, or a stage has no sample.
+    """
 
     text: str = ""
     notes: list[str] = field(default_factory=list)
     missing: list[str] = field(default_factory=list)
+    has_samples: bool = False
 
 
 def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool = False, output: str = "") -> Recipe:
@@ -150,7 +155,10 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool
         for each in part.presets[-1:] if tiny else part.presets:
             changes = {"name": _MINI_NAMES[part.title], **part.mini} if mini else part.tiny if tiny else {}
             changed = replace(preset(each, tiny=tiny), **changes)
-            fitted = {} if table is None else _fitted(changed, table, multiple, made.notes)
+            fitted = {}
+            if table is not None:
+                fitted = _fitted_frames(changed, table, made.notes)
+                fitted |= _fitted(replace(changed, **fitted), table, multiple, made.notes)
             stage = {"preset": each} | ({"tiny": True, **changes} if tiny else {})
             if changed.frames == 1 and not tiny:
                 stage["image_frames"] = "near_keyframes"
@@ -160,7 +168,7 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool
             lines += [f"  # {comment}", f"  - {as_yaml}"]
     made.text = "\n".join(lines) + "\n"
     if not made.missing:
-        made.notes += _counts(redirected(parse_config(made.text)), multiple)
+        _add_counts(made, multiple)
     if not tiny:
         made.notes.append("set model.start to your folder of Stable Diffusion 2.1; steps and batches are the paper's")
     return made
@@ -233,28 +241,34 @@ def _export_with(storage: Storage, decision: str, exports: list[str], notes: lis
     return None
 
 
+def _fitted_frames(stage: StageConfig, table: SampleTable, notes: list[str]) -> dict[str, Any]:
+    """Return the change that gives a stage the one length which most clips have. It is added to `notes`."""
+    lengths = _distinct(table, "length", ("frames", "rate_fps"))
+    long_enough = {
+        frames: np.average(fits(lengths["frames"], lengths["rate_fps"], frames, stage.fps), weights=lengths["count"])
+        for frames in range(2, stage.frames + 1)
+    }
+    frames = max((each for each, fraction in long_enough.items() if fraction >= _ENOUGH), default=stage.frames)
+    if frames == stage.frames:
+        return {}
+    too_short = f"{1 - long_enough[stage.frames]:.0%} of the clips are too short for {stage.frames}"
+    notes.append(f"{stage.name}: frames: {frames}, since {too_short}")
+    return {"frames": frames}
+
+
 def _fitted(
-    stage: StageConfig, table: SampleTable, multiple: int, notes: list[str], *, frame_step: int = 1, motion: bool = True
+    stage: StageConfig, table: SampleTable, multiple: int, notes: list[str], **of_model: bool
 ) -> dict[str, Any]:
-    """What must change in a stage for most clips to suit it. Each change is added to `notes`.
+    """What else must change in a stage for most clips to suit it. Each change is added to `notes`.
 
     Args:
-        frame_step, motion: as the model's `FineTuning.frame_step` and `Family.needs_motion`.
+        of_model: the options of `wanted_of`.
     """
     changes: dict[str, Any] = {}
 
     def change(why: str, **values: Any) -> None:
         changes.update(values)
         notes.append(f"{stage.name}: {', '.join(f'{k}: {str(v).lower()}' for k, v in values.items())}, since {why}")
-
-    lengths = _distinct(table, "length", ("frames", "rate_fps"))
-    long_enough = {
-        frames: np.average(fits(lengths["frames"], lengths["rate_fps"], frames, stage.fps), weights=lengths["count"])
-        for frames in range(1 + frame_step, stage.frames + 1, frame_step)
-    }
-    frames = max((each for each, fraction in long_enough.items() if fraction >= _ENOUGH), default=stage.frames)
-    if frames < stage.frames:
-        change(f"{1 - long_enough[stage.frames]:.0%} of the clips are too short for {stage.frames}", frames=frames)
 
     shapes = _distinct(table, "size", ("width", "height"))
     short_sides = np.minimum(shapes["width"], shapes["height"])
@@ -268,12 +282,13 @@ def _fitted(
 
     labels = _distinct(table, "labels", ("captions",))
     bare = np.average(labels["captions"] == "", weights=labels["count"])
-    if stage.task == "text_to_video" and bare > 1 - _ENOUGH:
+    most_bare = 0 if stage.trigger_word else 1 - _ENOUGH  # the trigger word is then their caption
+    if stage.task == "text_to_video" and bare > most_bare and not stage.trigger_alone:
         change(f"{bare:.0%} of the clips have no caption", uncaptioned="train")
 
     stage = replace(stage, **changes)
     usable = select(
-        table, wanted_of(stage, motion=motion), sizes=sizes(stage.height, stage.width, multiple, by_aspect=False)
+        table, wanted_of(stage, **of_model), sizes=sizes(stage.height, stage.width, multiple, by_aspect=False)
     )
     if usable.cropped.clips > (1 - _ENOUGH) * len(usable):
         clips = plural(usable.cropped.clips, "clip")
@@ -289,19 +304,21 @@ def _distinct(table: SampleTable, group: str, columns: tuple[str, ...]) -> dict[
     return found | {"count": np.concatenate([np.bincount(codes, minlength=len(values)) for values, codes in coded])}
 
 
-def _counts(config: TrainConfig, multiple: int, *, motion: bool = True) -> list[str]:
-    """How many clips each stage gets, and how many it loses for which reason."""
-    held_out, lines = held_out_shards(config), []
+def _add_counts(made: Recipe, multiple: int, **of_model: bool) -> None:
+    """Note how many clips each stage gets, and how many it loses for which reason."""
+    config = redirected(parse_config(made.text))
+    held_out, lines = held_out_shards(config), made.notes
+    made.has_samples = True
     for stage in config.stages:
         try:
             data = stage_data(
-                config.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out, motion=motion
+                config.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out, **of_model
             )
         except DataError as error:
             lines.append(f"{stage.name}: {error}")
+            made.has_samples = False
             continue
         (usage,) = data.usage(stage.steps)
         measured = len(data.held_out) if data.held_out else "none"
         lines.append(f"{stage.name}: {data.summary}; {usage.epochs:,.1f} epochs; held out: {measured}")
         lines += [f"{stage.name}: {warning}" for warning in data.warnings]
-    return lines

@@ -1,9 +1,11 @@
 """`train recipe --from` writes a run that trains, and `sample` takes that run or its checkpoints as its model."""
 
+import json
 import shutil
 from dataclasses import replace
 from pathlib import Path
 
+import av
 import pytest
 from click.testing import CliRunner
 
@@ -16,7 +18,7 @@ from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import parse_config
 from tests.model.families.tiny_wan import write_wan
 from tests.model.training.test_training_recipe import decide, export
-from tests.model.training.training_shards import clip
+from tests.model.training.training_shards import clip, write_photos
 
 
 @pytest.fixture(autouse=True)
@@ -53,7 +55,7 @@ def test_a_lora_of_wan_is_fitted_to_the_clips_and_sampled_from_its_run_and_its_c
     shutil.copytree(wan, "base")
     text = recipe("--from", "base").stdout
     (stage,) = parse_config(text).stages
-    assert (stage.frames, stage.height, stage.width, stage.fps, stage.lora.rank) == (9, 32, 48, (12, 12), 32)
+    assert (stage.frames, stage.height, stage.width, stage.fps, stage.lora.rank) == (13, 32, 48, (16, 16), 32)
     assert "{" not in text
     assert "DiffSynth-Studio" in text
     lora = run(shortened(text))
@@ -96,10 +98,43 @@ def test_small_clips_of_any_shape_are_not_enlarged(wan, size):
     assert (stage.height, stage.width, stage.aspect_buckets) == (*size, False)
 
 
+def test_two_short_clips_get_lengths_of_their_own_beside_photos(wan):
+    decide(Path("dataset"), "mixed")
+    clips = [clip(n, frames=frames, rate=24, size=(32, 48)) for n, frames in enumerate([130] * 6 + [50, 80])]
+    export(Path("dataset"), "mixed", [*clips, clip(9, frames=44, rate=8, size=(32, 48))])
+    write_photos(Path("photos"), 2)
+    done = recipe("--from", wan, "--finetune", "mixed", "--photos", "photos", "--trigger-word", "mine")
+    (stage,) = parse_config(done.stdout).stages
+    assert (stage.lengths, stage.fps, stage.trigger_word, done.exit_code) == ((81, 53, 33, 1), (16, 16), "mine", 0)
+    assert "11 samples in shapes 81x32x48 (7), 53x32x48 (1), 33x32x48 (1), 1x32x48 (2)" in done.stderr
+    assert "1 clip is slower than 16 fps" in done.stderr
+
+
+def test_photos_alone_train_a_lora_whose_validation_makes_videos(wan):
+    write_photos(Path("photos"), 3)
+    Path("photos/photo.0.txt").unlink()
+    arguments = ["recipe", "photos", "--from", str(wan)]
+    said = CliRunner().invoke(train, arguments).stderr
+    assert "no caption for 1 photo (photo.0.jpg)" in said
+    assert "--trigger-word" in said
+    assert "clipmill score" not in said
+    config = shortened(CliRunner().invoke(train, [*arguments, "--trigger-word", "mine"]).stdout)
+    assert (config.stages[0].lengths, config.stages[0].uncaptioned) == ((81, 1), "train")
+    saving = replace(config.saving, validate_every=2, validation_steps=1)
+    lora = run(replace(config, saving=saving, stages=(replace(config.stages[0], frames=9),)))
+    (file,) = lora.parent.glob("samples/*.mp4")
+    with av.open(file) as made:
+        assert (made.streams.video[0].frames, made.streams.video[0].average_rate) == (9, 16)
+    assert json.loads(file.with_suffix(".json").read_text())["prompt"] == "mine"
+    assert "**Trigger word:** `mine`" in (lora / "README.md").read_text()
+
+
 def test_what_is_missing_is_named_with_its_commands():
     decide(Path("dataset"), "bare")
     arguments = ("--from", "Wan-AI/Wan2.2-TI2V-5B-Diffusers", "--finetune", "bare")
-    said = recipe(*arguments).stderr
+    done = recipe(*arguments)
+    said = done.stderr
+    assert done.exit_code == 1, "without its export, the run file is not fitted and cannot run"
     assert "hf download Wan-AI/Wan2.2-TI2V-5B-Diffusers --local-dir Wan2.2-TI2V-5B-Diffusers" in said
     assert "clipmill export dataset --decision bare" in said
     export(Path("dataset"), "bare", [(*clip(0, caption_spatial="", caption_temporal="")[:3], "")])
@@ -118,6 +153,10 @@ def test_what_is_missing_is_named_with_its_commands():
         ("--from dataset --finetune other", "no decision 'other'"),
         ("--from dataset --tiny", "takes none of"),
         ("--all-weights", "goes with --from"),
+        ("--trigger-word mine", "goes with --from"),
+        ("--from dataset --trigger-alone", "goes with --trigger-word"),
+        ("--from dataset --photos dataset", "no folder with photos"),
+        ("--from stabilityai/stable-video-diffusion-img2vid --trigger mine", "SVD reads no text"),
     ],
 )
 def test_what_cannot_be_fine_tuned_is_refused(arguments, message):

@@ -9,6 +9,7 @@ import torch
 from click.testing import CliRunner
 from torch._subclasses.fake_tensor import FakeTensorMode
 
+from curation.cluster.nodes import RayNode
 from model.commands.train import train
 from model.families.svd.cost import Shape
 from model.families.svd.workload import Workload
@@ -16,6 +17,7 @@ from model.network.attention import TemporalTransformerBlock
 from model.network.unet import UNetConfig, VideoUNet
 from model.training.checkpoints.checkpoint import Checkpointer
 from model.training.launch.ranks import process_group
+from model.training.ray_launch._ray_cores import with_cores
 from model.training.run import prepare, run
 from model.training.run_file.config import auto_keys
 from model.training.run_file.config_file import ConfigError, parse_config, render
@@ -48,7 +50,15 @@ def test_shards_stay_within_a_node_where_that_sends_least(nodes, replicate):
     assert layout.compute.replicate == replicate
     assert not layout.compute.reshard_after_forward
     assert layout.micro_steps == 1
-    assert (layout.compute.checkpointed_blocks, layout.workers) == (0, 11)
+    assert layout.compute.checkpointed_blocks == 0
+
+
+def test_a_gpu_gets_as_many_decoders_as_its_rate_needs_also_on_ray():
+    on_ray, _ = with_cores(run_file(), [RayNode("a", "a", {"CPU": 97, "GPU": 8})], 8, gpus=True)
+    for config in (run_file(), on_ray):
+        slow, fast = (layout_on((8,), config=config, peak_tflops=tflops) for tflops in (1e-3, 1e3))
+        assert (slow.workers, slow.prefetch, fast.workers) == (4, 2, 11)
+    assert layout_on((8,), config=run_file(stage="data: {workers: 9}")).workers == 9
 
 
 def test_less_memory_recomputes_only_what_does_not_fit_and_then_lowers_the_micro_batch():

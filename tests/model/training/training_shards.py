@@ -12,6 +12,7 @@ from typing import Any
 
 import av
 import numpy as np
+from PIL import Image
 
 
 def encode(frames: np.ndarray, rate: int = 12, form: str = "mp4", codec: str = "libx264") -> bytes:
@@ -74,6 +75,15 @@ def clip(seed: int, *, frames: int = 14, rate: int = 12, size: tuple[int, int] =
     }
     facts |= {"camera": "static", "caption_spatial": f"square {seed}", "caption_temporal": f"moves {dx}"} | meta
     return f"clip{seed:04d}", encode(pictures, rate), facts, f"a square number {seed}"
+
+
+def write_photos(folder: Path, count: int, size: tuple[int, int] = (32, 48)) -> Path:
+    """A folder of JPEGs with their captions; returns it."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for number in range(count):
+        Image.fromarray(moving_square(100 + number, 1, *size)[0]).save(folder / f"photo.{number}.jpg")
+        (folder / f"photo.{number}.txt").write_text(f"a still square {number}\n")
+    return folder
 
 
 def make_shards(folder: Path, shards: int = 3, clips: int = 4, **options: Any) -> Path:

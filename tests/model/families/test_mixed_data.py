@@ -1,0 +1,117 @@
+"""Wan trains on photos beside clips of several rates and lengths, and resumes exactly."""
+
+import json
+import signal
+from dataclasses import replace
+from pathlib import Path
+
+import av
+import pytest
+from safetensors.torch import load_file
+
+from model.families.wan.family import Wan
+from model.tasks.lora_files import DIFFUSERS_FILE
+from model.training.checkpoints.checkpoint import CheckpointProblem, steps_in
+from model.training.run import run, update_data
+from model.training.tools.precompute import precompute
+from model.training.tools.preview import preview
+from model.training.tools.validate import validate
+from tests.model.families.test_wan import metrics
+from tests.model.families.tiny_wan import wan_run
+from tests.model.training.training_configs import written
+from tests.model.training.training_runs import finish, same_bits, signal_when, start
+from tests.model.training.training_shards import clip, write_photos, write_shard
+
+SHAPES = "7 samples in shapes 9x32x32 (2), 5x32x32 (2), 1x32x32 (3)"
+
+
+@pytest.fixture
+def mixed(tmp_path):
+    """The names of a shard and of a folder of photos, as a run file lists them."""
+    clips = [
+        clip(n, frames=frames, rate=rate) for n, (frames, rate) in enumerate([(14, 24), (8, 12), (8, 25), (5, 16)])
+    ]
+    return f"{write_shard(tmp_path / '0.tar', clips)}, {write_photos(tmp_path / 'photos', 3)}"
+
+
+def mixed_run(output, data, wan, steps, **options):
+    stage = f"name: a, steps: {steps}, fps: [16, 16], trigger_word: mine, lora: {{rank: 4}}"
+    config = wan_run(output, data, wan, stage, **options)
+    return replace(config, stages=(replace(config.stages[0], frames=9, frame_buckets=(5, 1)),))
+
+
+def keys_of(stage: Path) -> set[str]:
+    lines = [line for file in stage.glob("batches/*.jsonl") for line in file.read_text().splitlines()]
+    return {key for line in lines for key in json.loads(line)["key"]}
+
+
+@pytest.mark.xdist_group("ranks")
+def test_two_ranks_that_are_killed_and_become_one_give_the_undisturbed_losses(tmp_path, mixed, wan):
+    undisturbed = run(mixed_run(tmp_path / "whole", mixed, wan, 12))
+    assert len(keys_of(undisturbed.parent)) == 7
+    config = mixed_run(tmp_path / "killed", mixed, wan, 12, workers=1)
+    checkpoints = tmp_path / "killed/01-a/checkpoints"
+    ranks = start(Path(written(tmp_path, config)), 2, tmp_path / "log")
+    signal_when(ranks, lambda: max(steps_in(checkpoints), default=0) >= 4, signal.SIGKILL)  # after every length
+    assert finish(ranks) == [-signal.SIGKILL] * 2
+    resumed = run(config)
+    assert metrics(resumed.parent) == metrics(undisturbed.parent)
+    assert not same_bits(load_file(resumed / DIFFUSERS_FILE), load_file(undisturbed / DIFFUSERS_FILE))
+
+
+def test_latents_keep_their_lengths_and_resume_exactly(tmp_path, mixed, wan):
+    latents = tmp_path / "latents"
+    config = mixed_run(tmp_path / "unused", mixed, wan, 6)
+    assert precompute(config, None, str(latents)).startswith("7 clips encoded")
+    assert precompute(config, None, str(latents)).startswith("0 clips encoded")
+    both = next(validate(mixed_run(tmp_path / "unused", f"{mixed}, {latents}", wan, 6), quick=True))
+    assert "7 are also in another set or folder" in both
+    whole = mixed_run(tmp_path / "whole", latents, wan, 6)
+    assert SHAPES in next(validate(whole))
+    run(mixed_run(tmp_path / "halves", latents, wan, 3))
+    assert metrics(run(mixed_run(tmp_path / "halves", latents, wan, 6)).parent) == metrics(run(whole).parent)
+
+
+def test_each_length_is_previewed_held_out_and_validated(tmp_path, mixed, wan):
+    config = mixed_run(tmp_path / "run", mixed, wan, 3, validate=3)
+    page = preview(config, tmp_path / "preview.html", samples=6).read_text()
+    assert SHAPES in page
+    assert "mine, a still square" in page
+
+    write_photos(tmp_path / "other", 1, (40, 48))
+    write_shard(tmp_path / "1.tar", [clip(7, frames=14, rate=24), clip(8, frames=8, rate=24)])
+    data = replace(config.data, validation=(str(tmp_path / "1.tar"), str(tmp_path / "other")))
+    stage = run(replace(config, data=data, saving=replace(config.saving, validation_clips=3, held_out_clips=3))).parent
+    assert len(metrics(stage, "held_out/loss")) == 2
+    videos = sorted(stage.glob("samples/*.mp4"))
+    assert [av.open(file).streams.video[0].frames for file in videos] == [9, 5, 9]
+    assert all("mine, " in file.with_suffix(".json").read_text() for file in videos)
+
+
+@pytest.mark.parametrize("change", ["photo", "caption"])
+def test_a_folder_that_has_changed_resumes_only_after_an_update(tmp_path, mixed, wan, change):
+    run(mixed_run(tmp_path / "run", mixed, wan, 1))
+    if change == "photo":
+        write_photos(tmp_path / "photos", 4)
+    else:
+        (tmp_path / "photos/photo.0.txt").write_text("another caption")
+    longer = mixed_run(tmp_path / "run", mixed, wan, 2)
+    with pytest.raises(CheckpointProblem, match="clipmill train update"):
+        run(longer)
+    update_data(longer)
+    assert len(metrics(run(longer).parent)) == 2
+
+
+def test_a_stage_that_began_without_the_nearest_frames_keeps_its_clips(tmp_path, wan, monkeypatch):
+    shard = write_shard(tmp_path / "0.tar", [clip(0, rate=16), clip(1, rate=32), clip(2, rate=24)])
+
+    def trained(output, steps):
+        return run(wan_run(tmp_path / output, shard, wan, f"name: a, steps: {steps}, fps: [16, 16], lora: {{}}")).parent
+
+    with monkeypatch.context() as released:
+        released.setattr(Wan, "resamples", False)
+        whole = trained("whole", 3)
+        trained("begun", 1)
+    trained("begun", 2)
+    assert metrics(trained("begun", 3)) == metrics(whole)
+    assert (len(keys_of(whole)), len(keys_of(trained("new", 2)))) == (2, 3)
