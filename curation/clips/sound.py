@@ -47,7 +47,7 @@ class SoundReader:
     def __init__(self, stream: AudioStream) -> None:
         assert stream.time_base is not None
         self.stream = stream
-        self.base = stream.time_base
+        self.base = Fraction(stream.time_base)
         self.codec = stream.codec_context.codec.canonical_name
         self.copies = self.codec in COPIED_CODECS
         self._waiting: deque[av.Packet] = deque()

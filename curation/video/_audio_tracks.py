@@ -137,9 +137,8 @@ def _tracks(container: InputContainer, video_index: int) -> list[_Track]:
             unusable = "another program"
         elif info is None:
             unusable = "empty" if stream.codec_context else "no decoder"
-        tracks.append(
-            _Track(number, stream.index, stream.language or "", _extra(stream), unusable, _rank(stream), info)
-        )
+        language = (stream.language or "").encode(errors="ignore").decode()  # PyAV 19 escapes bytes that are not UTF-8
+        tracks.append(_Track(number, stream.index, language, _extra(stream), unusable, _rank(stream), info))
     return tracks
 
 

@@ -131,8 +131,13 @@ class FormatChanges:
                 check_supported(self._path, context.width, context.height, Color())
             return None
         check_supported(self._path, frame.width, frame.height, Color.of(frame))
-        aspect, name = context.sample_aspect_ratio or None, frame.format.name
-        return Format(frame.width, frame.height, aspect, name, Color.of(frame), context.framerate, extradata)
+        aspect, rate = _fraction(context.sample_aspect_ratio), _fraction(context.framerate)
+        return Format(frame.width, frame.height, aspect, frame.format.name, Color.of(frame), rate, extradata)
+
+
+def _fraction(rational: Fraction | None) -> Fraction | None:
+    """Convert PyAV's rational number. For one that is not set, PyAV 18 gives None, and 19 gives zero."""
+    return Fraction(rational) if rational else None
 
 
 def _header(codec: str, packet: memoryview, extradata: bytes | None) -> bytes:

@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from typing import Any
 
 import av
 from av.video.stream import VideoStream
@@ -18,6 +19,8 @@ _FORMATS = (
 """Kinds of files that are opened, by libav's names: those that hold all that they show. A playlist (hls, concat, dash)
 names other files, which no input policy has seen."""
 _HEADER_ONLY = {"skip_frame": "all", "analyzeduration": "1"}
+_LENIENT_TAGS: dict[str, Any] = {"metadata_errors": "ignore"} if av.__version__.startswith("18.") else {}
+"""PyAV 18 refuses a file with a tag that is not UTF-8. Later versions escape such bytes, and lack the argument."""
 _PLAYLISTS = (b"#EXTM3U", b"ffconcat version", b"<MPD", b"<CompositionPlaylist")  # near a playlist's beginning
 _LFS_POINTER = b"version https://git-lfs"
 _FLV_MAGIC = b"FLV"
@@ -49,7 +52,7 @@ def open_video(
         container = av.open(
             os.path.abspath(path),  # else libav takes what is before a colon for a protocol
             options=options | (_deep_probing(head, probe_bytes) if probe_bytes else {}),
-            metadata_errors="ignore",
+            **_LENIENT_TAGS,
         )
     except FileNotFoundError as error:
         raise CannotDecode("missing", f"{path}: no such file") from error

@@ -168,10 +168,10 @@ def _indexed(path: str | Path, times: np.ndarray | None, audio_track: int | str 
             height=size[1],
             rotation=rotation,
             flipped=flipped,
-            sample_aspect_ratio=aspect,
+            sample_aspect_ratio=Fraction(aspect),
             color_range={1: "tv", 2: "pc"}.get(int(context.color_range or 0), "unspecified"),
             color_space=str(int(context.colorspace or 2)),
-            time_base=stream.time_base,
+            time_base=Fraction(stream.time_base),  # PyAV 19 has its own, narrower type
             nominal_rate=nominal,
             pts=pts,
             packet_size=sizes,

@@ -102,8 +102,14 @@ def read_state(path: Path) -> dict[str, Any]:
     Raises:
         WeightsUnavailable: the file is not one, or holds anything else.
     """
+    import numpy as np
     import torch
 
+    from curation.weights.torch_file import read_arrays
+
+    arrays = read_arrays(path)  # since 2.16, torch reads its older format only if the file may run code
+    if arrays and all(isinstance(array, np.ndarray) for array in arrays.values()):
+        return {name: torch.from_numpy(array) for name, array in arrays.items()}
     try:
         state = torch.load(path, map_location="cpu", weights_only=True)
     except (pickle.UnpicklingError, RuntimeError, EOFError, OSError) as error:

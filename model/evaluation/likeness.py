@@ -48,7 +48,9 @@ def load_lpips(backbone: Path, device: str = "cpu") -> Metric:
         raise EvaluationError("LPIPS needs its package: pip install --no-deps lpips==0.1.4") from error
     with warnings.catch_warnings(), Unfilled():
         warnings.simplefilter("ignore")  # torchvision on how weights were asked for in 2018
-        network = lpips.LPIPS(net="alex", pnet_rand=True, verbose=False)
+        network = lpips.LPIPS(net="alex", pnet_rand=True, pretrained=False, verbose=False)
+    linear_layers = read_state(Path(lpips.__file__).parent / "weights/v0.1/alex.pth")  # torch.load may refuse it
+    network.load_state_dict(linear_layers, strict=False)
     try:
         state = {name.rpartition("features.")[2]: value for name, value in read_state(backbone).items()}
         for part in network.net.children():  # its slices of AlexNet's layers, which keep their numbers

@@ -28,6 +28,7 @@ FULL = (
     "curation/clips/test_clips_sound.py",
     "curation/clips/test_clips_retime.py",
     "curation/cuts/test_pyscenedetect.py",
+    "curation/footage/test_footage_tracks.py",
     "model/test_video_io.py",
     # open_clip, transformers, onnxruntime
     "curation/scorers/captions/test_captions.py",
@@ -39,6 +40,8 @@ FULL = (
     "model/conditioning/test_clip_encoders.py",
     # torch, diffusers, peft
     "model/conditioning/test_latents.py",
+    "model/evaluation/test_evaluation.py::test_lpips_has_the_packages_numbers_and_the_given_backbone",
+    "released/test_stored_wan.py",
     "model/network/test_unet_parity.py",
     "model/tasks/test_tasks_camera_lora.py",
     "model/tasks/test_tasks_diffusers.py",

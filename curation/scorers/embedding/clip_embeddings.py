@@ -158,6 +158,11 @@ def load_open_clip(path: Path, architecture: str) -> tuple[Any, Any]:
         except (RuntimeError, FileNotFoundError, KeyError) as error:
             raise WeightsUnavailable(f"{path} is not a model folder of open_clip: {error}") from error
         return model.eval(), open_clip.get_tokenizer(f"local-dir:{path}")
+    if _is_torchscript(path) and not hasattr(torch.jit, "load"):
+        raise WeightsUnavailable(
+            f"{path} is a TorchScript archive, which torch {torch.__version__} cannot read. Delete the file or stop "
+            "naming it, and `clipmill models pull` fetches the same weights as safetensors; or install torch<2.16"
+        )
     with Unfilled():  # `pretrained_text` would look for a hub
         model = open_clip.create_model(architecture, load_weights=False, pretrained_text=False)
     try:

@@ -73,6 +73,15 @@ def test_of_main_tracks_the_preferred_audible_one_is_taken(tmp_path, name, sourc
     assert (pitch(clip), source["reason"]) == (expected, "several_audio_tracks")
 
 
+def test_tags_that_are_not_utf_8_are_read_and_named_without_their_bad_bytes(tmp_path):
+    options = "-metadata title=XYZ -metadata:s:a:0 title=XYZ -metadata:s:a:0 language=XYZ -write_crc32 0"
+    path = with_tracks(tmp_path / "a.mkv", [LOW, HIGH], options)
+    path.write_bytes(path.read_bytes().replace(b"XYZ", b"X\xe9Z"))
+    (clip,), source = curated(path)
+    assert pitch(clip) == 400
+    assert b"XZ" in source["message"].encode()
+
+
 @pytest.mark.parametrize(
     ("programs", "expected", "said"),
     [

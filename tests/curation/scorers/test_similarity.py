@@ -1,6 +1,7 @@
 """Similarity and aesthetics: CLIP's numbers equal open_clip's, heads in both published formats, ConSE's two models."""
 
 import sys
+import zipfile
 from pathlib import Path
 
 import numpy as np
@@ -78,6 +79,18 @@ def test_preprocessing_reduces_a_film_of_three_to_two_to_the_same_width() -> Non
     assert np.abs(found - expected(Image.fromarray(noise)).numpy()).mean() < 0.5 / 255 / 0.5
 
 
+def test_a_torch_without_torchscript_refuses_such_an_archive_with_the_way_out(tmp_path: Path, monkeypatch) -> None:
+    with zipfile.ZipFile(tmp_path / "ViT.pt", "w") as archive:
+        archive.writestr("ViT/constants.pkl", b"")
+    ensure_torchvision()
+    import open_clip  # noqa: F401 - before torch loses a function
+
+    monkeypatch.delattr(torch.jit, "load", raising=False)
+    with pytest.raises(WeightsUnavailable, match=r"ViT\.pt is a TorchScript archive.*clipmill models pull"):
+        ClipSimilarity(weights=[tmp_path / "ViT.pt"])
+
+
+@pytest.mark.skipif(not hasattr(torch.jit, "script"), reason="torch 2.16 has no TorchScript")
 def test_clip_reads_a_torchscript_archive_as_openai_publishes(tmp_path: Path, published: Path) -> None:
     import open_clip
 

@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 import torch
 
+from curation.weights.packaged import read_state
 from curation.weights.torch_file import read_arrays
 
 pytestmark = pytest.mark.quick
@@ -21,11 +22,18 @@ def file(tmp_path: Path) -> Path:
 
 
 def test_arrays_are_the_tensors_that_were_saved(file: Path) -> None:
-    arrays, tensors = read_arrays(file), torch.load(file, weights_only=True)
+    arrays, tensors = read_arrays(file), torch.load(file, weights_only=False)
     assert arrays is not None
     assert arrays.keys() == tensors.keys()
     for name, tensor in tensors.items():
         np.testing.assert_array_equal(arrays[name], tensor.numpy(), strict=True)
+
+
+def test_a_state_in_the_older_format_needs_no_loader_of_torch(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Since 2.16, torch refuses this format unless the file may run code."""
+    expected = torch.load(file, weights_only=False)
+    monkeypatch.delattr(torch, "load")
+    torch.testing.assert_close(read_state(file), expected, rtol=0, atol=0)
 
 
 def test_any_other_file_is_left_to_torch(file: Path, tmp_path: Path) -> None:

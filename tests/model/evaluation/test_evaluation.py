@@ -192,14 +192,15 @@ def test_likeness_pairs_videos_by_name(tmp_path: Path) -> None:
     )
 
 
-def test_lpips_has_the_packages_numbers_and_the_given_backbone(tmp_path: Path) -> None:
+def test_lpips_has_the_packages_numbers_and_the_given_backbone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The published backbone is not to be had here: a random one must go to the same places in the network."""
     ensure_torchvision()
     import lpips
     from torchvision.models import alexnet
 
     torch.manual_seed(0)
-    with Unfilled():
+    with Unfilled(), monkeypatch.context() as patch:
+        patch.setenv("TORCH_FORCE_NO_WEIGHTS_ONLY_LOAD", "1")  # torch 2.16 refuses the package's file otherwise
         backbone, theirs = alexnet(weights=None), lpips.LPIPS(net="alex", pnet_rand=True, verbose=False)
     del backbone.classifier[:-1]  # 220 MB that LPIPS does not read
     for weights in backbone.features.parameters():
