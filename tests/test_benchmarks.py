@@ -10,6 +10,7 @@ from pathlib import Path
 import cv2
 import numpy as np
 import pytest
+import torch
 
 import clipmill
 from tests.benchmarks.__main__ import programs
@@ -83,6 +84,8 @@ SMOKE_RUNS = {
     "object_store VIDEOS/a.mp4 --videos 2 --delay-ms 0": "| pages |",
     "overlay_networks VIDEOS NETWORK/a.npz": "logos found | 2 |",
     "overlay_regions VIDEOS VIDEOS": "regions are overlays",
+    "ratings aesthetic RATED --head RATED/head.pth": "| all | 8 |",
+    "ratings similarity RATED": "| 16 | 8 |",
     "run_page work --steps 20000": "with its cache",
     "search VIDEOS conse": "R@10 1.00",
     "search_recall MSR --model conse --frames 8 --part tuning": "200 candidates: 1.000",
@@ -208,6 +211,21 @@ class Inputs:
             pair = np.random.default_rng(video).integers(0, 256, (64, 128, 3), np.uint8)
             cv2.imwrite(str(shot / "concat_img0_img9.jpg"), pair)
         (folder / "MSRVTT_JSFUSION_test.csv").write_text("video_id,sentence\nvideo0,a dog\n")
+
+    def rated(self, folder: Path) -> None:
+        """Photos with ratings in the forms of OASIS and of Flickr8k, and a random aesthetic head."""
+        (folder / "images").mkdir()
+        beauty, captions, experts = ["Theme,Category,beauty_mean"], ["image,caption"], []
+        for number in range(8):
+            name, photo = f"{number}.jpg", np.random.default_rng(number).integers(0, 256, (64, 96, 3), np.uint8)
+            cv2.imwrite(str(folder / "images" / name), photo)
+            beauty.append(f"{number},Scene,{number}")
+            captions += [f"{name},noise", f"{name},a dog"]
+            experts += [f"{name} {name}#0 4 4 3", f"{name} {name}#1 1 1 1"]
+        tables = {"means_per_image.csv": beauty, "captions.txt": captions, "ExpertAnnotations.txt": experts}
+        for name, lines in tables.items():
+            (folder / name).write_text("\n".join(lines))
+        torch.save(torch.nn.Linear(512, 1).state_dict(), folder / "head.pth")
 
     def msra(self, folder: Path) -> None:
         sign = cv2.putText(np.full((240, 320, 3), 255, np.uint8), "EXIT", (60, 140), 0, 2.5, (0, 0, 0), 6)
