@@ -13,10 +13,11 @@ from model.data.selection import Selection
 from model.training.stage_data.samples import StageData
 
 
-def stage_texts(data: StageData, also: Sequence[Selection] = ()) -> Iterator[str]:
+def stage_texts(data: StageData, also: Sequence[Selection] = ()) -> Iterator[tuple[str, str]]:
     """Yield the empty text, and every caption of the training and held-out samples as the model gets it.
 
-    A text may come more than once. One shard's captions are in memory at a time.
+    Each comes after the key of its sample, or after "" if it is no sample's own. A text may come more than once.
+    One shard's captions are in memory at a time.
 
     Args:
         also: further samples, such as those of validation.
@@ -24,9 +25,9 @@ def stage_texts(data: StageData, also: Sequence[Selection] = ()) -> Iterator[str
     Raises:
         ShardError: a caption cannot be read.
     """
-    yield ""
+    yield "", ""
     if data.dataset.only_caption:
-        yield data.dataset.only_caption
+        yield "", data.dataset.only_caption
         return
     with ThreadPoolExecutor(REQUESTS_AT_ONCE) as pool:
         for selection in _selections(data, also):
@@ -35,8 +36,9 @@ def stage_texts(data: StageData, also: Sequence[Selection] = ()) -> Iterator[str
                 url = table.urls[shard]
                 rows = table.index(shard).take(selection.members([shard]) - table.starts[shard]).to_pylist()
                 read = partial(data.dataset.possible_captions, url)
-                for captions in pool.map(read, rows) if "://" in url else map(read, rows):
-                    yield from captions
+                found = pool.map(read, rows) if "://" in url else map(read, rows)
+                for row, captions in zip(rows, found, strict=True):
+                    yield from ((row["key"], caption) for caption in captions)
 
 
 def most_texts(data: StageData, also: Sequence[Selection] = ()) -> int:

@@ -152,10 +152,11 @@ def test_the_texts_of_a_stage_are_exactly_those_that_its_samples_get(tmp_path):
     data = opened(shard, photos, held_out=held_out, trigger_word="mine", uncaptioned="train")
     trained = {data.dataset[step, 0].caption for step in range(40)}
     assert trained == {"mine", "a mine cat", "mine, a still square 2", "mine, square 0", "mine, moves 2.0"}
-    texts = list(stage_texts(data))
+    texts = [text for _, text in stage_texts(data)]
+    assert ("clip0002", "Mine moves") in stage_texts(data)
     assert set(texts) == trained | {"", "mine, square 2", "Mine moves"}
     assert len(texts) <= most_texts(data) <= 2 * len(texts)
 
     alone = opened(shard, photos, trigger_word="mine", trigger_alone=True)
     assert [sample.caption for sample in epoch(alone).values()] == ["mine"] * 4
-    assert (list(stage_texts(alone)), most_texts(alone)) == (["", "mine"], 2)
+    assert (list(stage_texts(alone)), most_texts(alone)) == ([("", ""), ("", "mine")], 2)
