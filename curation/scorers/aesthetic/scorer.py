@@ -9,6 +9,9 @@ from curation.scorers.embedding.scorer import embeddings
 from curation.scoring.column import Column, Words
 from curation.scoring.scorer import ClipInput, Context
 
+_ABOUT = "how good the frames look, 1 to 10; with the profile small, its correlation with people's ratings is only 0.38"
+"""The figure is from tests/benchmarks/scores/ratings.py."""
+
 
 class Aesthetic(BuiltIn):
     stage = "images"
@@ -21,7 +24,7 @@ class Aesthetic(BuiltIn):
             "how good the frame looks",
             "high",
             role="aesthetic",
-            words=Words("aesthetics", low="low aesthetic score"),
+            words=Words("aesthetics", low="low aesthetic score", about=_ABOUT),
         ),
     )
 
