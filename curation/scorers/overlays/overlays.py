@@ -6,36 +6,31 @@ part of tests/benchmarks/clean_clips/clean.py.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
+from typing import NamedTuple
 
 import cv2
 import numpy as np
+from numpy.typing import NDArray
 
 from curation.scorers.flaws.ranges import Flaw
-from curation.scorers.overlays._changing_text import ChangingText
 from curation.scorers.overlays._crop import best_rectangle, main_faces
 from curation.scorers.overlays._face_network import Face, FaceNetwork
-from curation.scorers.overlays._insets import corner_inset, has_straight_outline
+from curation.scorers.overlays._finders import MATCHED, SUSPECTED_INSET, View, find_overlays, with_flawed_frames
+from curation.scorers.overlays._insets import has_straight_outline
 from curation.scorers.overlays._network import KINDS, Network, Prediction
-from curation.scorers.overlays._phone import CONTROLS, floating_button, home_bar
+from curation.scorers.overlays._phone import floating_button
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions, patches
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Overlay, Timeline, best_repair
-from curation.scorers.overlays._scene_motion import SceneMotion
 from curation.scorers.overlays._searched import AllFrames, searched_frames
 from curation.scorers.overlays._subject import subject_weights
-from curation.scorers.overlays.agencies import agency_mark
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
 
-_TITLE_CARD = 0.95  # the probability from which a single frame is one; that of plain scenes wavers below it
-_MATCHED = 0.99  # the probability of what its own test has found, such as an agency's mark or a logo on black
-_SUSPECTED_INSET = 0.5
 _MARKED_INSET = 0.35  # the mean of the network's masks
-_STOPPING_S = 2.0  # in which a person opens the menus that stop a screen recording
 _CHECKED_FRAMES, FACE_FRAMES = 3, 4
-_MARGIN_PX = 3
 _CROPS = 2  # a crop that still shows a likely overlay is made once more
 _SURE_TEXT = 0.6
 _LARGEST_AGAIN = 0.8  # of the crop; a larger region in it is the scene, taken for an inset
@@ -88,6 +83,13 @@ class Findings:
     flawed: Sequence[Flaw] = ()
 
 
+class _Look(NamedTuple):
+    """What the network has seen in a part of the frames."""
+
+    prediction: Prediction
+    part: Box
+
+
 class OverlaySearch:
     """Looks at clips of two frames or more."""
 
@@ -96,7 +98,7 @@ class OverlaySearch:
         self._read_text = FastTextArea(large=0, small_print=False).boxes
         self._face_network = FaceNetwork()
         self._fixed_in = lru_cache(maxsize=1)(self._find_fixed)  # the clips of a source come one after another
-        self._button_in = lru_cache(maxsize=1)(lambda source: floating_button(source.frames))
+        self._button_in = lru_cache(maxsize=1)(_button_of_source)
 
     def search(
         self,
@@ -107,71 +109,54 @@ class OverlaySearch:
         clip: AllFrames | None = None,
         known: Sequence[Overlay] = (),
     ) -> Findings:
-        """`picture`: the image inside the bars. Without a `timeline` nothing is trimmed; `clip` gives more frames.
+        """Find a clip's overlays and flawed frames, and choose the rectangle and the frames to keep.
 
-        The `known` overlays count as found.
+        Args:
+            picture: the image inside the bars.
+            timeline: without one, nothing is trimmed.
+            clip: gives more frames.
+            known: overlays that count as found.
         """
         timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
         frames, timeline = searched_frames(frames, timeline, clip)
         shared = source.shared if source else None
         others, fixed = (source.frames, self._fixed_in(source)) if source else (None, [])
-        seen, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
-        motion = SceneMotion(frames, timeline.numbers, clip.run) if clip else None
-        if motion:
-            regions = motion.without_scenery(regions, np.arange(len(frames)))
-        found = [_overlay(each, picture, timeline.around(each.shown)) for each in regions]
-        found += [each._replace(box=each.box.within(picture)) for each in known if each.box.within(picture).area]
-        in_corner = corner_inset(frames, picture, is_suspected=_kinds(seen.kinds)["inset"] > _SUSPECTED_INSET)
-        controls = self._phone_controls(frames, source)
-        for box in filter(None, (agency_mark(frames, picture), in_corner, *controls)):
-            if box.within(picture).area:
-                found.append(Overlay(box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), _MATCHED, (timeline.whole,)))
-        changing = ChangingText(frames, timeline, picture, self._read_text)
-        found += changing.in_regions(regions)
-        found += changing.at_sudden_changes(clip.run, found) if clip else []
-        is_card = seen.kinds[:, KINDS.index("title_card")] > _TITLE_CARD
-        timeline = timeline.with_flaws(timeline.around(is_card), "a title card")
-        without_end = timeline.with_flaws(timeline.end_of_video(_STOPPING_S), CONTROLS)
-        if controls and without_end.has_unflawed_range:  # or else the clip would keep its other flaws too
-            timeline = without_end
+        prediction, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
+        run, button = clip.run if clip else None, partial(self._button_in, source)
+        view = View(frames, picture, timeline, run, prediction, regions, known, self._read_text, button)
+        return self._repair(view, find_overlays(view), with_flawed_frames(view), shared)
 
+    def _repair(self, view: View, found: list[Overlay], timeline: Timeline, shared: Edges | None) -> Findings:
+        """Choose the rectangle and the frames to keep. A crop is searched again, which may add to `found`."""
+        frames, picture = view.frames, view.picture
         may_crop = any(each.probability >= POSSIBLE for each in found)
-        places = evenly(np.arange(len(frames)), FACE_FRAMES) if may_crop else [len(frames) // 2]
-        faces = [
-            face for at in places for face in self._faces(frames[at], picture, _certain(found, timeline.numbers[at]))
-        ]
+        faces = self._faces(view, found, may_crop)
         subject = subject_weights(frames, picture, _certain(found)) if may_crop else np.ones((0, 0), np.float32)
-        inset, last_look = None, (seen, picture)
+        last_crop = None
         # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
         for _ in range(_CROPS):
             repair = best_repair(picture, found, timeline, lambda boxes: best_rectangle(picture, boxes, faces, subject))
-            is_kept = (timeline.numbers >= repair.frames.start) & (timeline.numbers < repair.frames.stop)
+            kept = np.flatnonzero((timeline.numbers >= repair.frames.start) & (timeline.numbers < repair.frames.stop))
             is_cropped = _SMALLEST_CHECKED * picture.area <= repair.rectangle.area < picture.area
-            if not is_cropped or is_kept.sum() < 2:
+            if not is_cropped or len(kept) < 2:
                 break
-            numbers = evenly(np.arange(is_kept.sum()), _CHECKED_FRAMES).tolist()
-            checked, regions = self.look(frames[is_kept], shared, repair.rectangle, numbers)
-            inset = _kinds(checked.kinds)["inset"]  # the crop may have removed it
-            last_look = checked, repair.rectangle
+            numbers = evenly(np.arange(len(kept)), _CHECKED_FRAMES).tolist()
+            prediction, regions = self.look(frames[kept], shared, repair.rectangle, numbers)
+            last_crop = _Look(prediction, repair.rectangle)
             regions = [each for each in regions if each.box.area < _LARGEST_AGAIN * repair.rectangle.area]
-            if motion:
-                regions = motion.without_scenery(regions, np.flatnonzero(is_kept)[numbers])
-            found += (again := [_overlay(each, picture, (timeline.whole,)) for each in regions])
+            again = [view.overlay(each.box, each.probability) for each in view.without_scenery(regions, kept[numbers])]
+            found += again
             if all(each.probability < LIKELY for each in again):
                 break
-
-        kinds = _kinds(seen.kinds[is_kept] if is_kept.any() else seen.kinds)
-        kinds["inset"] = kinds["inset"] if inset is None else inset
-        shown = picture.of(frames[is_kept] if is_kept.any() else frames)
-        is_suspected = kinds["inset"] > _SUSPECTED_INSET and not in_corner
-        marked = [box.moved(-picture.left, -picture.top) for box in _marked(*last_look)] if is_suspected else []
-        if is_suspected and not has_straight_outline(shown, marked):
-            kinds["inset"] = _SUSPECTED_INSET
-        if is_on_black(shown):
-            kinds["title_card"] = max(kinds["title_card"], _MATCHED)
-        rectangle, kept = repair
         return Findings(
-            _certain(found), rectangle, repair.left_of(found), kinds, _around_main(faces), kept, found, timeline.flawed
+            overlays=_certain(found),
+            rectangle=repair.rectangle,
+            left=repair.left_of(found),
+            kinds=_kinds_of_kept(view, kept if len(kept) else np.arange(len(frames)), last_crop),
+            faces=_around_main(faces),
+            frames=repair.frames,
+            possible=found,
+            flawed=timeline.flawed,
         )
 
     def look(
@@ -183,21 +168,13 @@ class OverlaySearch:
         source_frames: Luma | None = None,
         fixed: Sequence[Region] = (),
     ) -> tuple[Prediction, list[Region]]:
-        """At this part of the frames with these numbers."""
+        """Return what the network sees in this part of the frames with these numbers, and its regions."""
         size = size_for(box.width, box.height)
         resized = np.stack([cv2.resize(frame, size) for frame in box.of(frames)])
         planes = Planes(resized, None if shared is None else cv2.resize(box.of(shared), size))
         seen = self._network.predict([planes.of_frame(number) for number in numbers])
         shown = frames[list(numbers)]
         return seen, find_regions(seen.overlay, shown, shared, box, self._find_text, source_frames, fixed)
-
-    def _phone_controls(self, frames: Luma, source: SourceLayout | None) -> list[Box]:
-        """Return the floating button and the home bar of a phone's screen recording."""
-        button = floating_button(frames)
-        # The scene shows through the button, and least in the mean of the whole source.
-        if button is None and source and source.frames is not None:
-            button = self._button_in(source)
-        return [box for box in (button, home_bar(frames)) if box]
 
     def _find_fixed(self, source: SourceLayout) -> list[Region]:
         """Return the certain overlays that different shots of a source have in the same place."""
@@ -208,8 +185,13 @@ class OverlaySearch:
         certain = (each for each in regions if each.probability >= CERTAIN and each.shown.all())
         return [each for each in certain if each.box.area < _LARGEST_FIXED * source.picture.area]
 
-    def _faces(self, frame: Luma, picture: Box, overlays: Sequence[Box]) -> list[Face]:
-        return faces_of_scene([Face(box.within(picture), p) for box, p in self._face_network.find(frame)], overlays)
+    def _faces(self, view: View, found: Sequence[Overlay], may_crop: bool) -> list[Face]:
+        """Return the faces of the scene: in several frames if a crop must spare them, and else in the middle one."""
+        count, faces = len(view.frames), []
+        for at in evenly(np.arange(count), FACE_FRAMES) if may_crop else [count // 2]:
+            seen = [Face(box.within(view.picture), p) for box, p in self._face_network.find(view.frames[at])]
+            faces += faces_of_scene(seen, _certain(found, view.timeline.numbers[at]))
+        return faces
 
 
 def is_on_black(frames: Luma) -> bool:
@@ -230,13 +212,23 @@ def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Box]) -> list[Face]
     return [Face(box, p) for box, p in faces if all(box.within(each).area < 0.8 * box.area for each in overlays)]
 
 
-def _marked(seen: Prediction, part: Box) -> list[Box]:
-    """Return where the network suspects an inset in the part of the frames that it has seen."""
-    return [box for box, _ in patches(seen.overlay, seen.overlay.mean(axis=0) / _MARKED_INSET, part)]
+def _button_of_source(source: SourceLayout | None) -> Box | None:
+    return None if source is None or source.frames is None else floating_button(source.frames)
 
 
-def _overlay(region: Region, picture: Box, during: tuple[range, ...]) -> Overlay:
-    return Overlay(region.box.grown(_MARGIN_PX, _MARGIN_PX).within(picture), region.probability, during)
+def _kinds_of_kept(view: View, kept: NDArray[np.int64], last_crop: _Look | None) -> dict[str, float]:
+    """Return what kind of clip the searched frames at these places are."""
+    kinds, shown = _kinds(view.prediction.kinds[kept]), view.picture.of(view.frames[kept])
+    if last_crop:  # it may have removed an inset
+        kinds["inset"] = _kinds(last_crop.prediction.kinds)["inset"]
+    if kinds["inset"] > SUSPECTED_INSET and not view.corner_inset:
+        prediction, part = last_crop or _Look(view.prediction, view.picture)
+        marked = patches(prediction.overlay, prediction.overlay.mean(axis=0) / _MARKED_INSET, part)
+        if not has_straight_outline(shown, [box.moved(-view.picture.left, -view.picture.top) for box, _ in marked]):
+            kinds["inset"] = SUSPECTED_INSET
+    if is_on_black(shown):
+        kinds["title_card"] = max(kinds["title_card"], MATCHED)
+    return kinds
 
 
 def _certain(overlays: Sequence[Overlay], frame: int | None = None) -> list[Box]:
