@@ -206,6 +206,12 @@ def test_the_cache_of_the_curves_counts_only_while_its_lines_do(run, monkeypatch
     assert steps_and_parsed() == (list(range(2, 31)), 30)
 
 
+def test_a_photo_of_a_step_is_named_with_its_folder(ask, folder, run):
+    add_steps(run / "01-a", range(1, 2))
+    add_batch(run, 1, {"cat_jpg": 1.0}, folder / "template", shard="/photos/pets/")
+    assert "The photo cat_jpg in pets" in ask("step?stage=1&step=1")["tiles"]
+
+
 def test_only_files_of_the_run_and_clips_of_shown_datasets_are_served(ask, address, folder, run, tmp_path):
     hidden = make_dataset(tmp_path / "hidden", clips=2, seed=5)
     add_steps(run / "01-a", range(1, 3))

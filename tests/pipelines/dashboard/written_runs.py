@@ -44,12 +44,12 @@ def add_attempt(output: Path, outcome: str, cause: str = "", reached: int = 0, s
     path.write_text(json.dumps({"format": 1, "attempts": [*attempts, attempt], "kept_s": {}}))
 
 
-def add_batch(output: Path, step: int, losses: dict[str, float | None], dataset: Path) -> None:
+def add_batch(output: Path, step: int, losses: dict[str, float | None], dataset: Path, shard: str = "") -> None:
     """Record these clips for a step of the first stage, and their dataset for the run."""
     path, zeros = output / "01-a" / batches_file(step), [0] * len(losses)
     path.parent.mkdir(exist_ok=True)
     line = {"step": step, "key": list(losses), "loss": list(losses.values()), "sigma": [1.5] * len(losses)}
-    line |= {"start_s": zeros, "shard": zeros, "shards": [f"{dataset}/shards/default/000000.tar"]}
+    line |= {"start_s": zeros, "shard": zeros, "shards": [shard or f"{dataset}/shards/default/000000.tar"]}
     with path.open("a") as file:
         file.write(json.dumps(line) + "\n")
     export = {"dataset": str(dataset), "export": "default", "hold": "", "decision": "", "version": "0123456789ab"}
