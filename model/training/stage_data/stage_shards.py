@@ -99,6 +99,8 @@ class StageShards:
         for each in self._all:
             for index in each.table.indexes(range(len(each.table.urls))):
                 digest.update(repr(index["txt_crc32"].to_pylist()).encode())
+                if "file" in index.column_names:  # a viewer can turn a photo into another bucket, and keep its size
+                    digest.update(repr(index["width"].to_pylist()).encode())
         return {"data.captions": digest.hexdigest()[:16]}
 
     def settings_to_compare(self, then: dict[str, Any], folder: Folder) -> dict[str, Any]:

@@ -121,7 +121,9 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool
     storage, made = Storage(dataset), Recipe()
     records = _decisions(storage)
     if not records:
-        raise ConfigError(f"{dataset}: no dataset with a decision; name the output of `clipmill curate`")
+        raise ConfigError(
+            f"{dataset}: no dataset with a decision; name the output of `clipmill curate`. Photos need --from MODEL"
+        )
     tiny = tiny or mini
     head: dict[str, Any] = {"output": "runs/three-stages"} | (_MINI if mini else _TINY if tiny else _FULL)
     head |= {"data": head.get("data", {}) | {"bad_sample": "replace"}, "recovery": {"bad_update": "skip"}}

@@ -1,4 +1,4 @@
-"""Wan trains on photos beside clips of several rates and lengths, and resumes exactly."""
+"""Photos train beside clips of several rates and lengths, and such a run resumes exactly."""
 
 import json
 import signal
@@ -7,12 +7,15 @@ from pathlib import Path
 
 import av
 import pytest
+from PIL import ExifTags, Image
 from safetensors.torch import load_file
 
+from model.commands.for_service import answer
 from model.families.wan.family import Wan
 from model.tasks.lora_files import DIFFUSERS_FILE
 from model.training.checkpoints.checkpoint import CheckpointProblem, steps_in
 from model.training.run import run, update_data
+from model.training.run_file.config_file import parse_config, render
 from model.training.tools.precompute import precompute
 from model.training.tools.preview import preview
 from model.training.tools.validate import validate
@@ -88,11 +91,19 @@ def test_each_length_is_previewed_held_out_and_validated(tmp_path, mixed, wan):
     assert all("mine, " in file.with_suffix(".json").read_text() for file in videos)
 
 
-@pytest.mark.parametrize("change", ["photo", "caption"])
+@pytest.mark.parametrize("change", ["photo", "caption", "turn"])
 def test_a_folder_that_has_changed_resumes_only_after_an_update(tmp_path, mixed, wan, change):
+    def save_turned(orientation):
+        exif = Image.Exif()
+        exif[ExifTags.Base.Orientation] = orientation
+        Image.new("RGB", (48, 32)).save(tmp_path / "photos/photo.0.jpg", exif=exif)
+
+    save_turned(1)
     run(mixed_run(tmp_path / "run", mixed, wan, 1))
     if change == "photo":
         write_photos(tmp_path / "photos", 4)
+    elif change == "turn":
+        save_turned(6)
     else:
         (tmp_path / "photos/photo.0.txt").write_text("another caption")
     longer = mixed_run(tmp_path / "run", mixed, wan, 2)
@@ -100,6 +111,30 @@ def test_a_folder_that_has_changed_resumes_only_after_an_update(tmp_path, mixed,
         run(longer)
     update_data(longer)
     assert len(metrics(run(longer).parent)) == 2
+
+
+def test_the_service_takes_photos_only_from_its_inputs(tmp_path, mixed, wan):
+    text = render(mixed_run(tmp_path / "run", mixed, wan, 1))
+    request = {"action": "check", "text": text, "datasets": str(tmp_path), "folder": None, "nodes": []}
+    request |= {"ranks": 1, "gpus": False}
+    assert SHAPES in answer(request | {"roots": [str(tmp_path), str(wan)]})["notes"][0]
+    assert answer(request | {"roots": [str(tmp_path / "0.tar"), str(wan)]})["is_forbidden"]
+
+
+def test_svd_trains_at_several_lengths_and_on_photos(tmp_path, mixed):
+    config = parse_config(f"""
+        output: {tmp_path / "run"}
+        data: {{shards: [{mixed}], workers: 0}}
+        model: {{size: mini, autoencoder: haar-1, text_encoder: words}}
+        compute: {{precision: fp32, checkpointing: none}}
+        saving: {{validate_every: 7, validation_clips: 5, validation_steps: 1}}
+        stages:
+          - {{name: a, task: text_to_video, frames: 6, frame_buckets: [3, 1], height: 16, width: 16, steps: 7,
+             global_batch: 1}}
+    """)
+    stage = run(config).parent
+    assert len(keys_of(stage)) == 7
+    assert [av.open(file).streams.video[0].frames for file in sorted(stage.glob("samples/*.mp4"))] == [6, 6, 6, 3, 6]
 
 
 def test_a_stage_that_began_without_the_nearest_frames_keeps_its_clips(tmp_path, wan, monkeypatch):
