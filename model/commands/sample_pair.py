@@ -1,4 +1,4 @@
-"""The service's samples: one video of a finished stage, and one of the model that it started from, with the same seed.
+"""The service's samples: a video of each chosen step of a stage, and one of the model that it started from, alike.
 
     python -m model.commands.sample_pair FOLDER CPUS GPUS
 
@@ -6,12 +6,14 @@ The driver asks Ray for a placement group, because running jobs make room for th
 """
 
 import sys
+import traceback
 from functools import partial
 from pathlib import Path
 
 from curation.cluster.connection import cluster
 from curation.dataset.storage import Storage
-from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder
+from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder, step_video
+from curation.runs.steps import step_folder
 
 
 def write_pair(folder: str) -> str | None:
@@ -21,8 +23,13 @@ def write_pair(folder: str) -> str | None:
     try:
         _write_pair(Path(folder), SampleOrder.read(Storage(folder)))
     except (*OWN_ERRORS, ValueError, OSError) as error:
-        return " ".join(str(error).split())
+        traceback.print_exc()
+        return _with_place(error, " ".join(str(error).split()))
     return None
+
+
+def _with_place(error: BaseException, message: str) -> str:
+    return ": ".join([*getattr(error, "__notes__", ()), message])
 
 
 def _write_pair(folder: Path, order: SampleOrder) -> None:
@@ -42,13 +49,21 @@ def _write_pair(folder: Path, order: SampleOrder) -> None:
     sample_of = partial(
         sample,
         prompt=order.prompt,
-        image=folder / IMAGE if order.prompt is None else None,
+        image=folder / IMAGE if (folder / IMAGE).exists() else None,
         frames=stage.frames,
         size=(stage.width, stage.height),
         seed=order.seed,
         dtype=torch.bfloat16 if default_device().type == "cuda" else torch.float32,
     )
-    sample_of(str(stage_folder(config, order.stage)), output=folder / TRAINED)
+    trained = Path(str(stage_folder(config, order.stage)))
+    if not order.steps:
+        sample_of(trained, output=folder / TRAINED)
+    for step in order.steps:
+        try:
+            sample_of(_weights_of(trained, step, stage.steps), output=folder / step_video(step))
+        except Exception as error:
+            error.add_note(f"while sampling step {step}")
+            raise
 
     start = starting_model(config, order.stage)
     if start == "random":
@@ -58,6 +73,19 @@ def _write_pair(folder: Path, order: SampleOrder) -> None:
         sample_of(start, output=folder / START)
     except (SamplingError, ValueError) as error:  # it may be an image model, or have another task
         (folder / NO_START).write_text(f"The starting model cannot make this video: {error}")
+
+
+def _weights_of(stage: Path, step: int, last_step: int) -> Path:
+    """Prefer what is ready to use: a checkpoint has to be exported first. Raises FileNotFoundError."""
+    from model.training.checkpoints.manifest import path_of
+    from model.training.checkpoints.results import UNFINISHED
+
+    if step == last_step and not (stage / UNFINISHED).exists():
+        return stage
+    for weights in (stage / step_folder(step), path_of(stage / "checkpoints", step)):
+        if weights.is_dir():
+            return weights
+    raise FileNotFoundError("the run no longer keeps it; choose a newer step")
 
 
 def main(folder: str, cpus: float, gpus: float) -> None:
@@ -73,7 +101,8 @@ def main(folder: str, cpus: float, gpus: float) -> None:
             refusal = ray.get(task.remote(folder))
         except ray.exceptions.RayError as error:  # such as a worker that is out of memory
             print(error, file=sys.stderr)
-            refusal = str(getattr(error, "cause", error)).strip().partition("\n")[0]
+            cause = getattr(error, "cause", error)
+            refusal = _with_place(cause, str(cause).strip().partition("\n")[0])
     if refusal is not None:
         sys.exit(f"Error: {refusal}")
 

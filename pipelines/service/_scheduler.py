@@ -187,11 +187,8 @@ class Scheduler:
             if not record.seen:
                 with self._store.lock:
                     self._store.write(self._store.records.get(record.id, record).but(seen=True))
-            if record.wanted == "run" and _is_overdue(record):
-                with self._store.lock:
-                    said = f"stopped at the limit of {_samples.MOST_S / 60:g} minutes"
-                    record = self._store.records.get(record.id, record).but(wanted="stop", message=said)
-                    self._store.write(record)
+            if record.wanted == "run" and record.kind == "sample":
+                record = self._stopped_if_overdue(record)
             if record.wanted == "stop":
                 with suppress(RayUnreachable, UnknownRayJob):
                     self._ray.stop(record.ray_id)
@@ -203,6 +200,16 @@ class Scheduler:
             if record.ended is not None:
                 return
             self._store.write(self._after(record, seen))
+
+    def _stopped_if_overdue(self, sample: Record) -> Record:
+        most_s = _samples.most_s(self._store.storage(sample.id))
+        if sample.started is None or time.time() - datetime.fromisoformat(sample.started).timestamp() <= most_s:
+            return sample
+        with self._store.lock:
+            said = f"stopped at the limit of {most_s / 60:g} minutes"
+            sample = self._store.records.get(sample.id, sample).but(wanted="stop", message=said)
+            self._store.write(sample)
+        return sample
 
     def _after(self, record: Record, seen: RayJob | None) -> Record:
         """The record once an attempt is over: ended, or in the queue again. `seen` is None where Ray forgot it."""
@@ -234,12 +241,6 @@ class Scheduler:
             return record.but(ended="failed", finished=now(), message=said, deaths=deaths)
         log.warning("job %s: %s; it is started again", record.id, said)
         return record.but(launched=False, message=f"{said}; started again", deaths=deaths)
-
-
-def _is_overdue(record: Record) -> bool:
-    if record.kind != "sample" or record.started is None:
-        return False
-    return time.time() - datetime.fromisoformat(record.started).timestamp() > _samples.MOST_S
 
 
 def _ended_by_itself(record: Record, seen: RayJob, reason: str | None) -> bool:

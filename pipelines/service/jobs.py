@@ -37,7 +37,15 @@ from pipelines.service.record import (
     Record,
     now,
 )
-from pipelines.service.runs import CheckedRun, RunOrder, check_run, read_run_file, replaces_a_model, resumed_order
+from pipelines.service.runs import (
+    CheckedRun,
+    RunOrder,
+    check_not_shorter_than_saved,
+    check_run,
+    read_run_file,
+    replaces_a_model,
+    resumed_order,
+)
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import Scoring, named_scorers, resolve
 from pipelines.spec.presets import with_own_preset
@@ -158,14 +166,18 @@ class Jobs(JobList):
             return self._job(record)
 
     def submit_sample(
-        self, run: str, owner: str, stage: int, prompt: str | None, image: bytes | None, seed: int
-    ) -> Job:
-        """Queue a video of a run's finished stage, on a worker like one of the run's. The oldest samples are deleted.
+        self, run: str, owner: str, stage: int, prompt: str | None, image: bytes | None, seed: int,
+        steps: Sequence[int] = (),
+    ) -> Job:  # fmt: skip
+        """Queue videos of a stage's saved steps, on a worker like one of the run's. The oldest samples are deleted.
+
+        Args:
+            steps: by default the stage's result, or else its newest saved step.
 
         Raises:
-            JobError: 404 no such run, 409 no such finished stage, 422 another input than it takes, 429 too many.
+            JobError: 404 no such run, 409 no such stage or step, 422 another input than it takes, 429 too many.
         """
-        order = _samples.checked_order(self.get_run(run).output, stage, prompt, image, seed)
+        order = _samples.checked_order(self.get_run(run).output, stage, prompt, image, seed, steps)
         with self._store.lock:
             trained = self.get_run(run).record
             _samples.check_owners_limit(self._store.records.values(), owner)
@@ -261,6 +273,7 @@ class Jobs(JobList):
         if changes:
             order = resumed_order(record, self._store.run_file(record.id), changes)
             changed = check_run(order, *read_run_file(order, self.root), self.root, self.policy, self._ray)
+            check_not_shorter_than_saved(self.root.url(record.id), changed.text)
         with self._store.lock:
             record = self._check_ended(record.id, "resume")
             if changed is not None:

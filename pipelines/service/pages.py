@@ -14,6 +14,7 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from curation.url_secrets import public
 from pipelines.dashboard.proxy import is_at_this_machine
 from pipelines.service._html import html_page, render
+from pipelines.service._samples import MOST_STEPS
 from pipelines.service.auth import LOCAL, Failures, principal_of
 from pipelines.service.form import SECTION_TITLES, folders, sections
 from pipelines.service.jobs import JobError, Jobs
@@ -84,4 +85,5 @@ def run_controls(jobs: Jobs, request: Request, run: str) -> str:
         may_change = True
     except JobError:
         may_change = False
-    return render(request, "run_controls", record=jobs.get(run).record, may_change=may_change, who=who)
+    record = jobs.get(run).record
+    return render(request, "run_controls", record=record, may_change=may_change, who=who, most_steps=MOST_STEPS)

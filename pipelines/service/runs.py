@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
@@ -11,6 +12,8 @@ from curation.data_files import read_yaml
 from curation.dataset.storage import Storage
 from curation.fetch.input_policy import InputPolicy
 from curation.plural import plural
+from pipelines.dashboard.run_page import kept_steps
+from pipelines.dashboard.run_page.folder import RunFolder
 from pipelines.job.cluster.ray_jobs import RayJobs
 from pipelines.job.resources.nodes import largest, total
 from pipelines.service._admission import job_name, live_nodes
@@ -84,6 +87,17 @@ def replaces_a_model(output: Storage, text: str, new_text: str) -> bool:
         if new["steps"] != old.get("steps") and output.exists(f"{number:02d}-{new['name']}/model"):
             return True
     return False
+
+
+def check_not_shorter_than_saved(output: str, new_text: str) -> None:
+    """Raise JobError(409) for a length that the trainer would refuse, as it resumes from its newest checkpoint."""
+    run = RunFolder(output)
+    with suppress(OSError):  # the run's own start says what is damaged
+        for stage, new in zip(run.stages, read_yaml(new_text)["stages"], strict=False):
+            saved = max((each.step for each in kept_steps(run, stage)), default=0)
+            if new["steps"] < saved:
+                way_out = "choose at least that length, or download an earlier step"
+                raise JobError(409, f"the stage {stage.name} has saved step {saved} already; {way_out}")
 
 
 def read_run_file(order: RunOrder, root: Storage) -> tuple[str, dict[str, Any]]:

@@ -11,11 +11,10 @@ from fastapi.responses import HTMLResponse, JSONResponse, Response
 from curation.runs.files import SAMPLES
 from curation.runs.videos import VIDEO_NAME, files_by_step, read_videos
 from curation.url_secrets import without_secrets
-from pipelines.dashboard._archive import all_files, tar_of
 from pipelines.dashboard.files import ranged
 from pipelines.dashboard.page import head
 from pipelines.dashboard.registry import Registry, Runs
-from pipelines.dashboard.run_page import _differences
+from pipelines.dashboard.run_page import _differences, _saved
 from pipelines.dashboard.run_page._charts import Charts, latest, series
 from pipelines.dashboard.run_page._status import read_status
 from pipelines.dashboard.run_page._step import link_clips, read_step
@@ -144,7 +143,12 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str, controls: C
             storage = run.storage.below(run.stage(stage).folder)
             files = files_by_step(storage)
             found = read_videos(storage, files.get(step or max(files, default=0), [])[:_TILES])
-        return {"steps": sorted(files), "html": part("videos", name, videos=found, stage=stage)}
+            failed, error = _saved.validation_errors(run, run.stage(stage))
+        return {
+            "steps": sorted(files),
+            "html": part("videos", name, videos=found, stage=stage),
+            "error": part("validation_error", name, failed=failed, error=without_secrets(error)),
+        }
 
     @router.get("/video")
     def video(request: Request, name: str, stage: int, file: str) -> Response:
@@ -156,14 +160,28 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str, controls: C
         answer.headers["Cache-Control"] = "no-store"  # a later run of the same name has the same URLs
         return answer
 
+    @router.get("/saved")
+    def saved(name: str, stage: int, place: int | None = None) -> dict[str, str]:
+        """The saved steps with their videos of one prompt, and the menu of the prompts."""
+        with opened(name) as run:
+            shown = run.stage(stage)
+            found = _saved.comparison(run, shown, charts.columns(run, shown), place)
+        return {"menu": part("prompts", name, found=found), "steps": part("saved", name, found=found, stage=stage)}
+
     @router.get("/model")
-    def model(name: str, stage: int) -> Response:
+    def model(name: str, stage: int, step: int | None = None) -> Response:
+        """The stage's result, or what is kept of a `step`."""
         with opened(name) as run:
             wanted = run.stage(stage)
-            if (result := run.result(wanted)) is None:
-                raise HTTPException(404, f"the stage {wanted.name} has no finished model")
             folder = f"{name}-{wanted.folder}".replace("/", "-")
-            storage = run.storage.below(f"{wanted.folder}/{result}")
-            return tar_of(storage, folder, all_files(storage))
+            if step is None:
+                if (result := run.result(wanted)) is None:
+                    raise HTTPException(404, f"the stage {wanted.name} has no finished model")
+                whole = _saved.SavedStep(wanted.steps, result, f"{wanted.folder}/{result}")
+                return _saved.archive_of(run, wanted, whole, folder)
+            for each in _saved.kept_steps(run, wanted):
+                if each.step == step:
+                    return _saved.archive_of(run, wanted, each, f"{folder}-step-{step}")
+            raise HTTPException(404, f"step {step} of the stage {wanted.name} is not kept")
 
     return router

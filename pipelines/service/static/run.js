@@ -3,22 +3,37 @@ import {ask, askText} from "./ask.js";
 
 const POLL_MS = 2000, NEAR_END_PX = 20;
 const [panel, stop, resume, refused, log, runFile] = ["controls", "stop", "resume", "refused", "run-log", "run-file"].map(id => document.getElementById(id));
+const resuming = document.getElementById("resuming"), length = document.getElementById("length");
+let stage = null, shownState = "";
 const path = `/api/jobs/${panel.dataset.run}`, mayChange = panel.dataset.may === "true";
 
-function draw({state}) {
+async function draw({state}) {
   stop.hidden = !mayChange || !["queued", "starting", "running", "stopping"].includes(state);
   stop.disabled = state === "stopping";
   stop.textContent = state === "stopping" ? "Stopping …" : "Stop";
-  resume.hidden = !mayChange || !["failed", "cancelled"].includes(state);
+  resuming.hidden = !mayChange || !["failed", "cancelled", "succeeded"].includes(state);
+  resume.textContent = state === "succeeded" ? "Train further" : "Resume";
+  resume.classList.toggle("primary", state !== "succeeded");
+  length.required = state === "succeeded";
+  if (state !== shownState && !resuming.hidden) await offerLength();
+  shownState = state;
 }
 
-async function act(action) {
-  refused.hidden = true;
+// It is that of the stage in which the run has ended.
+async function offerLength() {
+  const {training} = await ask("GET", `${path}/progress`), [first] = (await ask("GET", path)).spec.stages;
+  stage = training ?? {stage_number: 1, steps: first.steps};
+  Object.assign(length, {value: "", placeholder: stage.steps, title: `Of the stage ${stage.stage ?? first.name}`});
+}
+
+async function act(action, body) {
+  refused.hidden = resume.disabled = true;
   try {
-    draw(await ask("POST", `${path}/${action}`));
+    await draw(await ask("POST", `${path}/${action}`, body));
   } catch (error) {
     Object.assign(refused, {hidden: false, textContent: error.message});
   }
+  resume.disabled = false;
 }
 
 // The log follows its end, unless the reader has scrolled up.
@@ -37,14 +52,17 @@ async function showRunFile() {
 
 async function refresh() {
   if (!document.hidden) {
-    await ask("GET", path).then(draw, () => {}); // the rest of the page says that the service is away
+    await ask("GET", path).then(draw).catch(() => {}); // the rest of the page says that the service is away
     await showLog();
   }
   setTimeout(refresh, POLL_MS);
 }
 
 stop.onclick = () => act("cancel");
-resume.onclick = () => act("resume");
+resuming.onsubmit = event => {
+  event.preventDefault();
+  act("resume", length.value ? {changes: [`stages.${(stage?.stage_number ?? 1) - 1}.steps=${length.valueAsNumber}`]} : undefined);
+};
 log.ontoggle = showLog;
 runFile.ontoggle = showRunFile;
 refresh();

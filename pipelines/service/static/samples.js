@@ -1,15 +1,15 @@
-// A run's page: prompt a finished stage, and watch the result beside the starting model's.
+// A run's page: prompt saved steps, and watch their videos beside the starting model's.
 import {ask, ROOT} from "./ask.js";
 import {make} from "./make.js";
 import {count} from "./words.js";
 
-const POLL_MS = 2000, LONGEST_SIDE_PX = 1280, JPEG_QUALITY = 0.9, TINY_PX = 128;
+const POLL_MS = 2000, LONGEST_SIDE_PX = 1280, JPEG_QUALITY = 0.9, TINY_PX = 128, FIRST_CHOSEN = 2;
 const panel = document.getElementById("trying"), list = document.getElementById("samples"), form = document.getElementById("try");
 const refused = document.getElementById("try-refused"), preview = document.getElementById("try-preview");
 const {run, me, admin} = panel.dataset, shown = new Map();
 const ENDED = ["succeeded", "failed", "cancelled"];
 const DOING = {queued: "It is in the queue.", starting: "A worker is starting.", running: "Sampling …", stopping: "Stopping …"};
-let stages = [], image = null, asked = 0, timer;
+let stages = [], image = null, offered = "", hasChosenSteps = false, asked = 0, timer;
 
 const complain = error => Object.assign(refused, {hidden: false, textContent: error.message});
 const chosenStage = () => stages.find(stage => String(stage.number) === form.elements.stage.value);
@@ -20,31 +20,55 @@ function drawForm() {
     stage.replaceChildren(...stages.map(each => new Option(each.name, each.number)));
     stage.value = chosen || stages.at(-1)?.number;
   }
-  const takes = chosenStage()?.takes;
+  const {takes, takes_both, trigger_word} = chosenStage() ?? {};
   form.hidden = !takes;
   stage.parentElement.hidden = stages.length < 2;
-  prompt.parentElement.hidden = prompt.disabled = takes !== "prompt";
+  prompt.parentElement.hidden = prompt.disabled = takes !== "prompt" && !takes_both;
+  prompt.required = !takes_both;
+  prompt.placeholder = trigger_word ? `${trigger_word} is put before it` : "";
   document.getElementById("try-drop").hidden = takes !== "image";
+  if (takes) drawSteps(chosenStage());
 }
 
-function player(sample, file, title) {
+const chosenSteps = () => [...form.querySelectorAll("fieldset :checked")].map(box => Number(box.value));
+
+// Until the user chooses, the choice follows the run.
+function drawSteps({number, steps}) {
+  const box = form.elements.steps, key = JSON.stringify([number, steps]);
+  if (key === offered) return;
+  const chosen = hasChosenSteps ? chosenSteps() : steps.slice(-FIRST_CHOSEN);
+  const choice = step => make("label", {}, make("input", {type: "checkbox", value: step, checked: chosen.includes(step)}), count(step));
+  box.replaceChildren(box.firstElementChild, ...steps.map(choice));
+  offered = key;
+}
+
+function player(sample, file, title, ...more) {
   const isThere = sample.files.includes(file), src = `${ROOT}/api/samples/${sample.id}/${file}`;
   let media = make("div", {className: "waiting"}, ENDED.includes(sample.state) ? "no video" : make("progress", {ariaLabel: title}));
   if (isThere && file === "image") media = make("img", {src, alt: ""});
   else if (isThere) media = make("video", {src, muted: true, loop: true, autoplay: true, playsInline: true, controls: true});
   media.onloadedmetadata = () => media.classList.toggle("tiny", media.videoHeight < TINY_PX);
-  return make("figure", {}, media, make("figcaption", {className: "soft"}, title));
+  return make("figure", {}, media, make("figcaption", {}, make("span", {}, title), ...more));
+}
+
+const isKept = (sample, step) => stages.some(stage => stage.number === sample.stage_number && stage.steps.includes(step));
+
+function stepPlayer(sample, step, file) {
+  const href = `${ROOT}/r/${run}/model?stage=${sample.stage_number}&step=${step}`;
+  const download = make("a", {href, download: "", ariaLabel: `Download step ${step}`}, "Download");
+  return player(sample, file, `Step ${count(step)}${stages.length > 1 ? ` of ${sample.stage}` : ""}`, isKept(sample, step) ? download : "");
 }
 
 function entry(sample) {
   const hasEnded = ENDED.includes(sample.state), path = `/api/jobs/${sample.id}`;
   const act = () => (hasEnded ? ask("DELETE", path) : ask("POST", `${path}/cancel`)).then(refresh, complain);
   const status = sample.waits_for ? `It ${sample.waits_for}.` : DOING[sample.state] ?? sample.message ?? (sample.state === "cancelled" ? "It was cancelled." : "");
-  const head = make("div", {className: "heading"}, make("b", {}, sample.prompt ?? "From an image"), make("span", {className: "hint"}, `seed ${sample.seed} · ${sample.owner}`));
+  const head = make("div", {className: "heading"}, make("b", {}, sample.prompt || "From an image"), make("span", {className: "hint"}, `seed ${sample.seed} · ${sample.owner}`));
   if (sample.state === "failed") head.append(make("a", {href: `${ROOT}${path}/logs`}, "Log"));
   if (form && (admin === "true" || sample.owner === me)) head.append(make("button", {onclick: act}, hasEnded ? "Delete" : "Cancel"));
-  const figures = [player(sample, "trained.mp4", `${sample.stage}, after step ${count(sample.step)}`), player(sample, "start.mp4", "the starting model")];
-  if (sample.prompt === null) figures.unshift(player(sample, "image", "the image"));
+  const figures = sample.steps.length ? sample.steps.map(step => stepPlayer(sample, step, `step-${step}.mp4`)) : [stepPlayer(sample, sample.step, "trained.mp4")];
+  figures.unshift(player(sample, "start.mp4", "The starting model"));
+  if (sample.files.includes("image")) figures.unshift(player(sample, "image", "The image"));
   return make("article", {}, head, make("div", {className: "pair"}, ...figures), make("p", {className: sample.state === "failed" ? "failed" : "hint", role: "status"}, status));
 }
 
@@ -54,7 +78,7 @@ function drawSamples(samples) {
     if (!samples.some(sample => sample.id === id) && shown.delete(id)) node.remove();
   }
   for (const sample of samples.toReversed()) {
-    const key = JSON.stringify(sample), known = shown.get(sample.id);
+    const key = JSON.stringify([sample, sample.steps.map(step => isKept(sample, step))]), known = shown.get(sample.id);
     if (known?.key === key) continue;
     const node = entry(sample);
     if (known) known.node.replaceWith(node);
@@ -97,7 +121,10 @@ async function submit(event) {
   refused.hidden = generate.disabled = true;
   try {
     if (takes === "image" && !image) throw new Error("Choose or drop an image first.");
-    await ask("POST", "/api/samples", {run, stage: number, seed: seed.valueAsNumber, ...takes === "image" ? {image} : {prompt: prompt.value}});
+    const steps = chosenSteps();
+    if (!steps.length || steps.length > Number(panel.dataset.mostSteps)) throw new Error(`Choose 1 to ${panel.dataset.mostSteps} steps.`);
+    const inputs = {...takes === "image" && {image}, ...!prompt.disabled && {prompt: prompt.value}};
+    await ask("POST", "/api/samples", {run, stage: number, steps, seed: seed.valueAsNumber, ...inputs});
     await refresh();
   } catch (error) {
     complain(error);
@@ -107,7 +134,11 @@ async function submit(event) {
 
 if (form) {
   form.onsubmit = submit;
-  form.elements.stage.onchange = drawForm;
+  form.elements.steps.onchange = () => { hasChosenSteps = true; };
+  form.elements.stage.onchange = () => {
+    hasChosenSteps = false;
+    drawForm();
+  };
   form.elements.image.onchange = ({target}) => target.files[0] && takeImage(target.files[0]).catch(complain);
   panel.ondragover = event => event.preventDefault();
   panel.ondrop = event => {

@@ -17,6 +17,7 @@ from playwright.sync_api import expect
 import clipmill
 from curation.dataset.storage import Storage
 from curation.runs import curves
+from curation.runs.steps import step_folder
 from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.files import routes
@@ -162,8 +163,53 @@ def test_a_finished_model_is_downloaded_and_an_unfinished_one_is_not(ask, addres
     assert "no finished model" in ask("model?stage=1", 404)["detail"]
     (run / "01-a/.unfinished").unlink()
     assert "model?stage=1" in ask("status")["summary"]
-    with tarfile.open(fileobj=io.BytesIO(fetch(f"{address}/r/{run.name}/model?stage=1")[2])) as tar:
-        assert {each.name.partition("/")[2]: tar.extractfile(each).read() for each in tar} == files
+    assert files_in(fetch(f"{address}/r/{run.name}/model?stage=1")[2]) == files
+
+
+def add_lora(stage: Path, step: int) -> None:
+    Storage(stage).write(f"{step_folder(step)}/pytorch_lora_weights.safetensors", f"after {step}".encode())
+
+
+def files_in(archive: bytes) -> dict[str, bytes]:
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        return {each.name.partition("/")[2]: tar.extractfile(each).read() for each in tar}
+
+
+def test_the_saved_steps_of_a_stopped_run_play_side_by_side_and_are_downloaded(laptop, address, run):
+    add_steps(run / "01-a", range(1, 231))
+    add_attempt(run, "stopped", "SIGTERM", reached=230, saved=230)
+    for step in (100, 200, 230):
+        add_lora(run / "01-a", step)
+    for step in (100, 200):
+        clip = add_video(run, step, mp4((step, 40, 40)), "a clip")
+        own = clip.with_name(f"step-{step:08d}-prompt-1.mp4")
+        own.write_bytes(clip.read_bytes())
+        own.with_suffix(".json").write_text(json.dumps({"clip": "prompt", "prompt": f"mine {ATTACK}"}))
+    (run / "01-a/samples/step-00000150.error.txt").write_text(f"out of memory {ATTACK}")
+    laptop.goto(f"{address}/r/{run.name}")
+    expect(laptop.locator("#saved b")).to_have_text(["Step 100", "Step 200", "Step 230"])
+    expect(laptop.locator("#saved small")).to_have_text(["held-out loss 1.35", "held-out loss 1.3"])
+    expect(laptop.locator("#validation-error")).to_contain_text(f"step 150; training went on. out of memory {ATTACK}")
+    wait_until_playing(laptop, "#saved video")
+    expect(laptop.locator("#saved video").last).to_have_attribute("src", re.compile("00000200-prompt-1"))
+    laptop.get_by_label("Validation video to compare").select_option(label="a clip")
+    expect(laptop.locator("#saved video").first).to_have_attribute("data-src", re.compile("00000100-clip-0"))
+    link = laptop.locator("[data-step='200']").get_by_role("link", name="Download LoRA").get_attribute("href")
+    assert files_in(fetch(address + link)[2]) == {"pytorch_lora_weights.safetensors": b"after 200"}
+
+
+def test_a_step_comes_with_the_other_expert_and_a_checkpoint_is_named_as_one(ask, address, run):
+    for name in ("manifest.json", "weights"):
+        Storage(run).write(f"01-a/checkpoints/step-00000030/{name}", b"")
+    Storage(run).write("01-a/checkpoints/step-00000040/weights", b"still being written")
+    assert re.findall("Download (.*)</a>", ask("saved?stage=1")["steps"]) == ["checkpoint"]
+    assert "is not kept" in ask("model?stage=1&step=40", 404)["detail"]
+    stages = [{"name": "a", "steps": 50, "expert": "high"}, {"name": "b", "steps": 50, "expert": "low"}]
+    (run / "config.yaml").write_text(json.dumps({"stages": stages}))
+    for stage, step in (("01-a", 20), ("01-a", 30), ("02-b", 10), ("02-b", 20)):
+        add_lora(run / stage, step)
+    found = files_in(fetch(f"{address}/r/{run.name}/model?stage=2&step=10")[2])
+    assert {name[:4]: data for name, data in found.items()} == {"01-a": b"after 30", "02-b": b"after 10"}
 
 
 def test_steps_that_a_resumed_run_has_taken_back_are_not_shown(ask, folder, run):

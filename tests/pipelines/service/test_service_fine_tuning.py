@@ -79,6 +79,20 @@ def test_a_start_that_is_no_allowed_model_is_refused(service: Service) -> None:
     refused(recipe(service, export="other"), 422, "has no shards")
 
 
+def test_a_stopped_run_is_resumed_with_any_length_from_its_saved_step_on(service: Service) -> None:
+    order = {"run_file": recipe(service).json()["run_file"], "name": "run"}
+    assert service.http.post("/api/runs", json=order).status_code == 201
+    service.jobs.cancel("run")
+    service.jobs.storage("run").write("01-lora/checkpoints/step-00000070/manifest.json", b"")
+
+    def resume(steps: int):
+        return service.http.post("/api/jobs/run/resume", json={"changes": [f"stages.0.steps={steps}"]})
+
+    refused(resume(69), 409, "has saved step 70 already")
+    assert resume(70).json()["state"] == "queued"
+    assert service.jobs.settings("run")["stages"][0]["steps"] == 70
+
+
 def test_the_page_lists_a_datasets_runs_with_the_settings_that_differ(service: Service) -> None:
     text = recipe(service, all_weights=True).json()["run_file"]
     for name, rate in (("first", 0.001), ("second", 0.002)):

@@ -12,6 +12,7 @@ from PIL import Image
 from curation.dataset.storage import Storage
 from curation.fetch.input_policy import VARIABLE
 from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder
+from curation.runs.steps import step_folder
 from pipelines.job.cluster.ray_jobs import Reservation
 from pipelines.service import _samples
 from pipelines.service.queue import next_to_start
@@ -116,6 +117,25 @@ def test_samples_are_limited_in_number_and_time(service: Service, monkeypatch: p
     assert not (service.folder / "data" / first).exists()
 
 
+def test_saved_steps_of_an_unfinished_stage_are_sampled(service: Service) -> None:
+    run = Storage(service.folder / "data/run")
+    stages = [STAGES[1] | {"name": "a", "steps": 50, "trigger_word": "ohwx"}]
+    run.write(RUN_FILE, yaml.safe_dump({"model": {"family": "wan"}, "stages": stages}).encode())
+    for step in (10, 20):
+        run.write(f"01-a/{step_folder(step)}/pytorch_lora_weights.safetensors", b"")
+    image = base64.b64encode(png()).decode()
+    refused(submit(service, image=image, steps=[10, 15]), 409, "step 15 of the stage a is not kept; there are 10, 20")
+    refused(submit(service, image=image, steps=[10] * 9), 422, "at most 8")
+    assert submit(service, image=image).json()["steps"] == [20]
+    both = submit(service, image=image, steps=[20, 10]).json()
+    assert (both["steps"], both["prompt"]) == ([10, 20], "ohwx, a dog")
+    assert _samples.most_s(service.jobs.storage(both["id"])) == 2 * _samples.MOST_S
+    service.jobs.storage(both["id"]).write("step-10.mp4", b"video")
+    assert listed(service)[0]["files"] == ["step-10.mp4", IMAGE]
+    assert service.http.get(f"/api/samples/{both['id']}/step-10.mp4").content == b"video"
+    assert service.http.get(f"/api/samples/{both['id']}/sample.json").status_code == 422
+
+
 def test_a_sample_whose_driver_dies_is_not_started_again(service: Service) -> None:
     sample = submit(service).json()["id"]
     service.jobs.tick()
@@ -147,9 +167,13 @@ def test_the_worker_samples_the_stage_and_its_start_alike(tmp_path: Path, task: 
     stage = {"name": "a", "task": task, "frames": 2, "height": 16, "width": 32}
     config = {"output": str(run), "data": {"shards": ["x"]}, "model": {"start": str(tmp_path / "start")}}
     (run / "config.yaml").write_text(yaml.safe_dump(config | {"stages": [stage]}))
-    folder.write(IMAGE, png())
+    if task == "image_to_video":
+        folder.write(IMAGE, png())
     SampleOrder(str(run), 1, "a", 5, 7, "a dog" if task == "text_to_video" else None).write(folder)
     assert write_pair(folder.path()) is None
     assert folder.read(TRAINED) == folder.read(START)
+    SampleOrder(str(run), 1, "a", 3, 7, "a dog", [3]).write(folder)
+    assert write_pair(folder.path()).startswith("while sampling step 3: the run no longer keeps it")
+    SampleOrder(str(run), 1, "a", 5, 7, "a dog" if task == "text_to_video" else None).write(folder)
     (run / "01-a/model/unet/config.json").unlink()
     assert "config.json" in write_pair(folder.path())

@@ -2,6 +2,7 @@
 import { $ } from "../dom.js";
 import { addVideos, removeVideos } from "./players.js";
 import { complain, request } from "./requests.js";
+import { showSaved } from "./saved.js";
 
 const REST_MS_PER_STEP = 50;  // between two listings: a long run has a hundred thousand videos
 const slider = $("sampled");
@@ -10,11 +11,11 @@ let shownHtml = "", followed = "", asked = 0, restsUntil = 0;
 
 // A step's metrics are written after its videos. Listing these at every poll would be slow on a store.
 export async function followValidation(status) {
-  const key = `${status.stage} ${status.written}`;
+  const key = `${status.stage} ${status.written} ${status.state}`;
   const isResting = status.state === "running" && status.stage === stage && performance.now() < restsUntil;
   if (key === followed || isResting) return;
   if (status.stage !== stage) [stage, chosen] = [status.stage, null];
-  await show();
+  await Promise.all([show(), showSaved(stage)]);
   restsUntil = performance.now() + REST_MS_PER_STEP * steps.length;
   followed = key;
 }
@@ -27,6 +28,8 @@ async function show() {
   slider.value = chosen ? steps.indexOf(chosen) : slider.max;
   slider.hidden = steps.length < 2;
   $("no-videos").hidden = steps.length > 0;
+  $("validation-error").innerHTML = found.error;
+  $("validation-error").hidden = !found.error.trim();
   label();
   if (found.html === shownHtml) return;
   shownHtml = found.html;
