@@ -13,8 +13,10 @@ from pydantic import BaseModel
 
 from curation.advice import split_advice
 from curation.dataset.schema import CAPTIONS
+from curation.dataset.storage import Storage
 from curation.errors import CannotDecode
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.dashboard._archive import tar_of
 from pipelines.dashboard._browse_routes import _check_may_change
 from pipelines.dashboard._offers import offer
 from pipelines.dashboard._opened import FAULTS, opened_dataset
@@ -22,7 +24,6 @@ from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.export_page import _left_out
 from pipelines.dashboard.export_page._choices import Choices, command
-from pipelines.dashboard.export_page._download import Download
 from pipelines.dashboard.export_page._preview import Preview, TooLarge
 from pipelines.dashboard.export_page._writing import Writing
 from pipelines.dashboard.files import check_parts
@@ -35,6 +36,7 @@ from pipelines.report import figures
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.drop import Dropped, drop_piece, restore_piece
 from pipelines.trainers.plan import NO_CAPTION, NoCaptions
+from pipelines.trainers.portable import PortableExport
 
 _TILES = 48  # at a time
 _KEPT_PREVIEWS = 4
@@ -115,7 +117,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         with opened(name) as data:
             try:
                 found = planned(request, data, choices)
-                there = Download(data.dataset, name, found.order, found.folder)
+                there = PortableExport(data.dataset, name, found.order, found.folder)
             except NoCaptions:
                 return {"summary": part("no_captions", name, choices.decision)}
             except TooLarge as error:
@@ -139,7 +141,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             "size": "x".join(map(str, found.plan.sizing.size)) if found.plan.sizing else "",
             "hasSplits": found.has_splits,
             "folder": str(found.folder),
-            "isWritten": there.holds(found),
+            "isWritten": there.holds({file.name: file.caption for file in found.files.values()}, found.plan.deleted),
             "afterUnpacking": there.next_step,
             "command": command(found.dataset, found.order, found.folder, found.plan.template is not None),
         }
@@ -169,7 +171,8 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         with opened(name) as data:
             order = choices.order()
             folder = choices.destination(data.dataset, order, any_folder(request))
-            return Download(data.dataset, name, order, folder).archive()
+            export = PortableExport(data.dataset, name, order, folder)
+            return tar_of(Storage(folder), export.name, *export.files())
 
     @router.post("/drop")
     def drop(request: Request, name: str, choices: Form, asked: _Drop) -> dict[str, Any]:

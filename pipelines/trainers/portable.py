@@ -1,18 +1,15 @@
-"""A written export as an archive, whose configuration names its files from the folder where it is unpacked."""
+"""A written export for another machine: its files, and a configuration that names them from where they are put."""
 
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from fastapi.responses import StreamingResponse
-
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.dashboard._archive import tar_of
-from pipelines.dashboard.export_page._preview import Preview
 from pipelines.trainers._destination import Destination
 from pipelines.trainers._folder_edits import LEAVING, mark
 from pipelines.trainers._masks import mask_name
 from pipelines.trainers._owners import clip_id_of, removed_clips
 from pipelines.trainers.run import Order, _trainer, model_of
-from pipelines.trainers.write import open_folder
+from pipelines.trainers.write import FinalCaption, open_folder
 
 
 class _Unpacked(Destination):
@@ -29,16 +26,21 @@ class _Unpacked(Destination):
         return Path(self._name, name)
 
 
-class Download:
-    """The export of an order, as it is in a folder. Raises DatasetError if that holds another one."""
+class PortableExport:
+    """The export of an order, as it is in a folder. Raises DatasetError if that holds another one.
+
+    Attributes:
+        name: of the folder on the other machine, in the trainer's working directory.
+    """
 
     def __init__(self, dataset: Dataset, dataset_name: str, order: Order, folder: Path) -> None:
         self._dataset, self._trainer, self._model = dataset, _trainer(order), model_of(order)
         self._record = open_folder(folder, self._trainer, self._model.name if self._model else None)
-        self._out = _Unpacked(folder, f"{dataset_name}-{folder.name}")
+        self.name = f"{dataset_name}-{folder.name}"
+        self._out = _Unpacked(folder, self.name)
 
     @property
-    def is_finished(self) -> bool:
+    def _is_finished(self) -> bool:
         """Whether the last export into the folder came to its end."""
         files = self._record.files.values()
         return bool(self._record.own) and all("caption" in file and LEAVING not in file for file in files)
@@ -47,19 +49,23 @@ class Download:
     def next_step(self) -> str:
         return self._trainer.next_step(self._out)
 
-    def holds(self, preview: Preview) -> bool:
-        """Return whether the folder has these files with these captions, and no others."""
-        names = self._record.files.keys() - preview.plan.deleted.keys()
-        if not self.is_finished or names != preview.files.keys():
+    def holds(self, captions: Mapping[str, FinalCaption], deleted: Collection[str]) -> bool:
+        """Return whether the folder has these files with these captions, and no others but those that were deleted."""
+        if not self._is_finished or self._record.files.keys() - deleted != captions.keys():
             return False
-        for name, file in preview.files.items():
-            if not file.caption.is_edited and self._record.files[name]["caption"] != mark(file.caption.text):
+        for name, caption in captions.items():
+            if not caption.is_edited and self._record.files[name]["caption"] != mark(caption.text):
                 return False
         return True
 
-    def archive(self) -> StreamingResponse:
-        """Raises DatasetError, OSError."""
-        if not self.is_finished:
+    def files(self) -> tuple[dict[str, int], dict[str, bytes]]:
+        """Return the sizes of the files to copy, and the content of the trainer's own, which replace the stored ones.
+
+        Raises:
+            DatasetError: the export is unfinished, or has a video that was taken down.
+            OSError: it cannot be read.
+        """
+        if not self._is_finished:
             raise DatasetError("this export is not written to its end; write it first")
         if not removed_clips(self._dataset).isdisjoint(map(clip_id_of, self._record.files)):
             raise DatasetError("this export has clips of a video that was taken down; write it again first")
@@ -74,4 +80,4 @@ class Download:
                 if not file.startswith(".") and not file.endswith(".before"):
                     stored[folder + file] = storage.size(folder + file)
         own = self._trainer.configure(self._out, buckets, self._model)
-        return tar_of(storage, str(self._out), stored, {name: text.encode() for name, text in own.items()})
+        return stored, {name: text.encode() for name, text in own.items()}
