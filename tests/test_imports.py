@@ -39,7 +39,7 @@ FOLDERS = {
     "clipmill": "",
 }
 """Each may import those before it, and none after it."""
-CATALOG = "words dataset tables transaction rows decisions queries"
+CATALOG = "words dataset tables transaction outputs rows decisions queries"
 """The same inside `pipelines.catalog`."""
 TRAINING = (
     "_first_rank _groups run_file output_lock _output stage_data step family checkpoints launch reports stage "

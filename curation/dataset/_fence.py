@@ -1,21 +1,24 @@
 """The writer's side of `curation.dataset.attempts`. `Storage` sends each change through the writer's own folder."""
 
+import json
 import os
 import shutil
 import threading
 import uuid
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
 from fsspec.implementations.local import LocalFileSystem
 
+from curation.dataset._spares import NOTE, Spares
 from curation.fetch.location import file_system
 from curation.mounts import BUCKETS, mount_of
 
 OPEN, REVOKED = "open", ".revoked"
+_OF_THE_PROTOCOL = ("/.attempts-", "/.lease.json", "/.tmp-")  # a late deletion of these loses nothing
 _COPIES_ATOMICALLY = {"s3", "gs"}  # Azure copies in the background, and the new blob is empty meanwhile
 
 
@@ -38,6 +41,7 @@ class Fence:
         self._may_begin: bool | None = None
         self._beginning = threading.Lock()
         self.is_used = self.is_released = False
+        self.spares: Spares | None = None
 
     def covers(self, fs: Any, path: str) -> bool:
         """Return whether a file can get to this path from the fence's folder in one step."""
@@ -90,6 +94,18 @@ class Fence:
             with suppress(Exception):  # the end of the run deletes it too
                 self._fs.rm_file(path)
 
+    @contextmanager
+    def announcing(self, paths: Sequence[str]) -> Iterator[None]:
+        """Tell whoever revokes this writer during the block which objects it is deleting."""
+        names = [path.removeprefix(f"{self.root}/") for path in paths]
+        note = f"{self._folder}/{uuid.uuid4().hex}{NOTE}"
+        self._fs.pipe_file(note, json.dumps({"root": self.root, "names": names}).encode())
+        try:
+            yield
+        finally:
+            with suppress(Exception):  # the end of the run deletes it too
+                self._fs.rm_file(note)
+
     def close(self) -> None:
         """End the attempt, so that a run of many tasks does not collect their empty folders."""
         if self._is_local:
@@ -133,6 +149,40 @@ def fence_for(fs: Any, path: str, *, can_stage: bool = True) -> Fence | None:
         if fence is not nearest:
             fence.check()
     return nearest
+
+
+@contextmanager
+def deleting(fs: Any, paths: Sequence[str]) -> Iterator[None]:
+    """Let the block delete these objects of a store, if the caller may. A folder's path ends with a slash."""
+    fence = _guard(fs, paths[0])
+    with fence.announcing(paths) if fence else nullcontext():
+        fence_for(fs, paths[0], can_stage=False)
+        for path in paths:
+            for spare in spares_of(fs, path):
+                with suppress(FileNotFoundError):
+                    if spare.endswith("/"):
+                        fs.rm(spare, recursive=True)
+                    else:
+                        fs.rm_file(spare)
+                fence_for(fs, path, can_stage=False)
+        yield
+
+
+def spares_of(fs: Any, path: str) -> list[str]:
+    """Return the paths that the caller must write and delete together with this object."""
+    if (fence := _guard(fs, path)) is None:
+        return []
+    if (spares := fence.spares) is None:
+        spares = fence.spares = Spares(fs, fence.root)
+    return spares.of(path)
+
+
+def _guard(fs: Any, path: str) -> Fence | None:
+    """Return the fence that answers for late deletions of this path. A disk has none."""
+    if isinstance(fs, LocalFileSystem) or any(mark in path for mark in _OF_THE_PROTOCOL):
+        return None
+    around = [fence for fence in active() if fence.nearness(fs, path)]
+    return max(around, key=lambda fence: fence.nearness(fs, path), default=None)
 
 
 def _volume(path: str) -> object:

@@ -10,26 +10,31 @@ own folder, checks that it is current, and then moves the file to its name: by a
 S3 or GCS. To revoke it, its driver or successor marks it and then deletes its folder. A late writer either sees the
 mark, or finds nothing to move. On a disk, a deletion is a rename into the folder, and fails likewise.
 
-An object store cannot tie a deletion to another object, so tasks delete nothing there whose name is soon used again.
+An object store cannot tie a deletion to another object. There, a late one arrives and is undone (`_spares`).
 """
 
 import errno
+import json
+import logging
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 from typing import NamedTuple, TypeVar
 
-from curation.dataset import _fence
+from curation.dataset import _fence, _spares
 from curation.dataset._fence import OPEN, REVOKED, Fence
 from curation.dataset._fence import Revoked as Revoked
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
 
 PREFIX = ".attempts-"
+SPARES = _spares.FOLDER
 ACTORS, TASKS, OWNER = "actors", "tasks", "owner"
 """The kinds of runs. One of actors holds the lock on the tables, while tasks can run beside a job."""
 _T = TypeVar("_T")
 _DELETIONS = 20  # tries to delete a folder to which a worker is still adding files
+log = logging.getLogger("clipmill.lease")
 
 
 class Attempt(NamedTuple):
@@ -91,6 +96,7 @@ def claimed(storage: Storage, folder: str, confirm_lock: Callable[[], object] = 
         with _fence.using([*(fence for fence in _fence.active() if fence.home != claim.home), claim]):
             with afresh():
                 revoke_runs(home, OWNER)
+                restore_lost(storage)
             yield
     finally:
         claim.is_released = True
@@ -116,6 +122,50 @@ def revoke_runs(storage: Storage, kind: str = "") -> None:
             _close(storage, name)
 
 
+def lost_files(storage: Storage) -> dict[str, str]:
+    """Return the files that a late deletion has taken from an object store, each with the name of its spare."""
+    if storage.is_local or not storage.exists(SPARES):
+        return {}
+    with afresh():
+        spares = {name.split("/", 2)[2]: name for name in storage.files_below(SPARES) if name.count("/") > 1}
+        are_there = storage.each(storage.exists, spares)
+    return {name: spare for (name, spare), is_there in zip(spares.items(), are_there, strict=True) if not is_there}
+
+
+def restore_lost(storage: Storage) -> list[str]:
+    """Put those files back, and return their names. The caller owns a part of the tree."""
+    restored = []
+    for name, spare in lost_files(storage).items():
+        with suppress(FileNotFoundError):  # its owner has deleted both just now
+            storage.copy(spare, name)
+            restored.append(name)
+            log.warning("%s was deleted by a command that had been replaced, and is restored", storage.url(name))
+    return restored
+
+
+def _keep_spares(storage: Storage, folder: str) -> None:
+    """Give a spare to each file that the revoked writers of this folder were deleting."""
+    for path in storage.files_below(folder):
+        if not path.endswith(_spares.NOTE):
+            continue
+        try:
+            note = json.loads(storage.read(path))
+        except FileNotFoundError:  # the deletion is over
+            continue
+        tree = Storage(storage.fs.unstrip_protocol(note["root"]))
+        spares = f"{SPARES}/{path.rpartition('/')[2].removesuffix(_spares.NOTE)}"
+        tree.write(f"{spares}.json", json.dumps(note["names"]).encode())
+        tree.each(partial(_copy_into, tree, spares), note["names"])
+        for fence in _fence.active():
+            fence.spares = None
+
+
+def _copy_into(storage: Storage, folder: str, name: str) -> None:
+    for file in storage.files_below(name.rstrip("/")) if name.endswith("/") else [name]:
+        with suppress(FileNotFoundError):
+            storage.copy(file, f"{folder}/{file}")
+
+
 def _close(storage: Storage, folder: str) -> None:
     with afresh():
         storage.remove(f"{folder}/{OPEN}")
@@ -124,6 +174,9 @@ def _close(storage: Storage, folder: str) -> None:
 
 def _delete(storage: Storage, folder: str) -> None:
     """It is not renamed first: over NFS, a worker would still reach it by its handle."""
+    if not storage.is_local:
+        with afresh():
+            _keep_spares(storage, folder)
     with afresh(), _fence.using([]):
         for _ in range(_DELETIONS):
             try:
@@ -144,6 +197,11 @@ def begin(attempt: Attempt) -> None:
 def is_in_attempt() -> bool:
     """Return whether this process writes as an attempt."""
     return bool(_fence.held)
+
+
+def is_fenced(storage: Storage) -> bool:
+    """Return whether the caller's changes to this tree go through an attempt or a claim."""
+    return any(fence.name or fence.nearness(storage.fs, storage.path(OPEN)) for fence in _fence.active())
 
 
 @contextmanager

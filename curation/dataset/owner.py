@@ -1,4 +1,4 @@
-"""Become the one owner of a dataset's tables, of its choices, or of a training run's output.
+"""Become the one owner of a dataset's tables, of its choices, of an export, or of a training run's output.
 
 A lock keeps others out: a file lock where all machines see it, and a lease elsewhere. An owner that is frozen or cut
 off can lose its lock without noticing. So it writes through a claim, which its successor revokes (`attempts`).
@@ -6,7 +6,7 @@ off can lose its lock without noticing. So it writes through a claim, which its 
 
 import errno
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 from curation.dataset.attempts import claimed
 from curation.dataset.file_lock import can_lose_locks, file_locked, shares_locks
@@ -46,5 +46,17 @@ def owned(
         if not is_locked:
             stack.enter_context(leased(storage, run=run, is_current=is_current, folder=folder, wait=wait))
         elif run or can_lose_locks(storage):
+            stack.enter_context(tidying(storage, folder))
             stack.enter_context(claimed(storage, folder))
         yield
+
+
+@contextmanager
+def tidying(storage: Storage, folder: str) -> Iterator[None]:
+    """Delete a hidden local folder of claims after the block, if it is empty."""
+    try:
+        yield
+    finally:
+        if storage.is_local and folder.startswith("."):
+            with suppress(OSError):
+                storage.local(folder).rmdir()

@@ -29,7 +29,7 @@ import pyarrow as pa
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset import store_cache
-from curation.dataset._fence import Fence, fence_for
+from curation.dataset._fence import Fence, deleting, fence_for, spares_of
 from curation.dataset._sync import make_folder, sync, sync_folder
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment_copies import keep_copy, read_copy
@@ -251,6 +251,7 @@ class Storage:
             if self.is_local:
                 sync(self.path(name))
                 self.sync(os.path.dirname(name))
+            self._write_spares(self.path(name))
 
     def create(self, name: str, data: bytes) -> None:
         """`write`, where there is no such file yet. Raises FileExistsError, or another OSError."""
@@ -295,6 +296,7 @@ class Storage:
                 if isinstance(reply, dict) and reply.get("Error", {}).get("Code") in _ALREADY_THERE:
                     raise FileExistsError(self.url(name)) from error
                 raise
+            self._write_spares(self.path(name))
 
     @contextmanager
     def new_file(self, name: str) -> Iterator[IO[bytes]]:
@@ -363,15 +365,32 @@ class Storage:
         """Names of the folders directly inside `folder`; none when it does not exist."""
         return [name for name, each in self._entries(folder).items() if each["type"] == "directory"]
 
+    def files_below(self, folder: str) -> Sequence[str]:
+        """Return the paths in the tree of all files in a folder and its subfolders."""
+        self.fs.invalidate_cache()
+        with self._faults(folder):
+            return [path.removeprefix(f"{self.base}/") for path in self.fs.find(self.path(folder))]
+
     def copy(self, old: str, new: str) -> None:
         """Copy a file, atomically. S3 does that by itself. Raises FileNotFoundError, or another OSError."""
+        if self.is_local:
+            with self.new_file(new) as file:
+                self.download(old, file.name)
+            return
+        with self._changing(old):
+            self._copy_object(self.path(old), self.path(new))
+
+    def _copy_object(self, old: str, new: str) -> None:
+        """Only S3 copies by itself. Azure would do it in the background, and `new` would be empty meanwhile."""
         self.fs.invalidate_cache()
         if hasattr(self.fs, "call_s3"):
-            with self._changing(old), self._putting(self.path(new)) as path:
-                self.fs.cp_file(self.path(old), path)
+            with self._putting(new) as path:
+                self.fs.cp_file(old, path)
             return
-        with self.new_file(new) as file:
-            self.download(old, file.name)
+        with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
+            with writing_scratch(file.name):
+                self.fs.get_file(old, file.name)
+            self._upload(file.name, new)
 
     def rename(self, old: str, new: str) -> None:
         """Move a file, replacing what is there. Killed on an object store or under a claim, it may leave both names."""
@@ -390,17 +409,13 @@ class Storage:
             self._move(source, target)
 
     def _move(self, old: str, new: str) -> None:
-        """An object goes by way of this machine: Azure copies in the background, and `new` is empty meanwhile."""
         if self.is_local:
             fence_for(self.fs, new)  # checks the fences that the file has not come through
             os.replace(old, new)
             for folder in dict.fromkeys(map(os.path.dirname, (new, old))):
                 sync_folder(folder)
             return
-        with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
-            with writing_scratch(file.name):
-                self.fs.get_file(old, file.name)
-            self._upload(file.name, new)
+        self._copy_object(old, new)
         self._delete(old, self.fs.rm_file)
 
     def _upload(self, file: str, path: str) -> None:
@@ -414,14 +429,23 @@ class Storage:
         """Give the path to upload an object to. Under a fence it is in the writer's folder, and is then copied."""
         if (fence := fence_for(self.fs, path)) is None:
             yield path
-            return
-        with fence.staging() as staged:
-            yield staged
-            fence.check()
-            self.fs.cp_file(staged, path)
+        else:
+            with fence.staging() as staged:
+                yield staged
+                fence.check()
+                self.fs.cp_file(staged, path)
+        self._write_spares(path)
 
-    def _delete(self, path: str, delete: Callable[[str], object]) -> None:
-        if fence := fence_for(self.fs, path, can_stage=self.is_local):
+    def _write_spares(self, path: str) -> None:
+        for spare in spares_of(self.fs, path):
+            self._copy_object(path, spare)
+
+    def _delete(self, path: str, delete: Callable[[str], object], *, is_folder: bool = False) -> None:
+        if not self.is_local:
+            with deleting(self.fs, [f"{path}/" if is_folder else path]):
+                delete(path)
+            return
+        if fence := fence_for(self.fs, path):
             try:
                 with fence.staging() as staged:
                     os.replace(path, staged)
@@ -470,10 +494,11 @@ class Storage:
         """s3fs's own `rm` does not report the objects that the store has refused to delete."""
         if not hasattr(self.fs, "call_s3"):
             return False
-        self._confirm(names[0])
         bucket = self.fs.split_path(self.base)[0]
         objects = [{"Key": self.fs.split_path(self.path(name))[1]} for name in names]
-        with suppress(OSError), self._faults(names[0]):  # not every store has this request
+        paths = [self.path(name) for name in names]
+        # Not every store has this request. Whatever else goes wrong does so again for the single files.
+        with suppress(OSError), self._faults(names[0]), deleting(self.fs, paths):
             reply = self.fs.call_s3("delete_objects", Bucket=bucket, Delete={"Objects": objects, "Quiet": True})
             return not reply.get("Errors")
         return False
@@ -482,7 +507,7 @@ class Storage:
         """Delete a folder with all that is in it; no error when it is already gone."""
         if self.exists(folder):
             with suppress(FileNotFoundError), self._changing(folder):
-                self._delete(self.path(folder), partial(self.fs.rm, recursive=True))
+                self._delete(self.path(folder), partial(self.fs.rm, recursive=True), is_folder=True)
             self.sync(os.path.dirname(folder))
 
     def remove_leftovers(self, folder: str) -> None:

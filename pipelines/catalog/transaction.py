@@ -15,7 +15,7 @@ import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
 
-from curation.dataset.attempts import revoke_runs
+from curation.dataset.attempts import lost_files, revoke_runs
 from curation.dataset.store_cache import afresh, as_listed
 from pipelines import hooks
 from pipelines.catalog.dataset import Dataset, check_is_dataset
@@ -85,6 +85,9 @@ def open_for_reading(dataset: Dataset, *, settled: bool = False) -> None:
     uri = dataset.storage.uri
     if uri in _open.choices | _open.recovering:
         return
+    if lost_files(dataset.storage):
+        with exclusive(dataset.storage):  # each new owner restores them
+            pass
     is_own = uri in _open.tables  # that transaction has recovered, and the work that is unfinished now is its own
     if settled and not is_own and dataset.storage.exists(REMOVAL):
         try:

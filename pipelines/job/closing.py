@@ -92,7 +92,13 @@ def write_shards(job: Job) -> None:
     job.tell("writing shards")
     quality = None if shards.quality == "auto" else shards.quality
     made = export(
-        job.dataset, name, shard_bytes=shards.size, shard_clips=shards.clips, layout=shards.layout, quality=quality
+        job.dataset,
+        name,
+        shard_bytes=shards.size,
+        shard_clips=shards.clips,
+        layout=shards.layout,
+        quality=quality,
+        wait=True,
     )
     job.progress.warnings += made.get("warnings", [])
 

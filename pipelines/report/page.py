@@ -32,9 +32,12 @@ from curation.version import __version__
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision, write_parquet
-from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.outputs import as_owner_of_report
+from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.tables.media import clip_thumbnail
+from pipelines.catalog.tables.unfinished import REMOVAL
+from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.words import display
 from pipelines.catalog.words.filters import Filter, dropping_filters, filters_of, overlaps
 from pipelines.catalog.words.reasons import videos_without_clips
@@ -63,6 +66,15 @@ def write_report(dataset: str | Dataset, name: str, scores: Scores | None = None
     """
     catalog = open_catalog(dataset)
     where = catalog.dataset
+    read_decision(where, name)  # a mistyped name gets no claim
+    given = [scores]  # they are outdated in a second attempt
+    as_owner_of_report(where.storage, name, lambda: _write(catalog, name, given.pop() if given else None))
+    return where.storage.url("report.html")
+
+
+def _write(catalog: Catalog, name: str, scores: Scores | None) -> None:
+    where = catalog.dataset
+    open_for_reading(where, settled=where.storage.exists(REMOVAL))  # it must not show a video that is being removed
     decision = read_decision(where, name)
     with catalog.lock:
         scores = whole_scores(catalog, every_score=True) if scores is None else scores
@@ -78,7 +90,6 @@ def write_report(dataset: str | Dataset, name: str, scores: Scores | None = None
             slider_summaries(scores, bounds)
             can_mask(scores)
     where.storage.write("report.html", page.encode())
-    return where.storage.url("report.html")
 
 
 def as_json(data: dict[str, Any]) -> str:

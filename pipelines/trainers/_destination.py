@@ -1,20 +1,19 @@
 """The folder that an export writes to, on this machine or in an object store."""
 
-import logging
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from curation.dataset.attempts import TASKS, is_in_attempt, revoke_runs
-from curation.dataset.file_lock import file_locked
+from curation.dataset import lease
+from curation.dataset.attempts import PREFIX, SPARES, TASKS, is_fenced, revoke_runs
+from curation.dataset.owner import owned
 from curation.dataset.storage import DESKTOP_FILES, Storage
 from pipelines.catalog.dataset import DatasetError
 
 BYTE_ORDER_MARK = "\ufeff"
 _PARTIAL = ".partial-"  # in the folder itself: trainers take every file beside the clips for a clip
 _LOCK = ".clipmill.lock"
-log = logging.getLogger("clipmill.export")
 
 
 class Destination:
@@ -42,7 +41,7 @@ class Destination:
     def entries(self) -> list[str]:
         """Files and folders at the top, without the leftovers of a killed export."""
         paths = self.storage.fs.ls(self.storage.path(), detail=False) if self.storage.exists() else []
-        ignored = (_PARTIAL, _LOCK, *DESKTOP_FILES)
+        ignored = (_PARTIAL, _LOCK, PREFIX, lease.NAME, SPARES, *DESKTOP_FILES)
         return sorted(name for name in map(os.path.basename, paths) if name and not name.startswith(ignored))
 
     def clips(self, folders: Iterable[str]) -> list[str]:
@@ -72,21 +71,20 @@ class Destination:
     def locked(self) -> Iterator[None]:
         """Create the folder, keep other exports out of it, and delete the leftovers of a killed one.
 
-        An object store is not locked. Raises DatasetError if another export is writing to the folder.
+        Raises DatasetError if another export is writing to the folder.
         """
         with ExitStack() as held:
             if self.storage.is_local:
                 if not self.path.exists():
                     held.callback(_remove_if_empty, self.path)
                 self.path.mkdir(parents=True, exist_ok=True)
-                try:
-                    held.enter_context(file_locked(self / _LOCK, wait=False))
-                except BlockingIOError:
-                    raise DatasetError(f"another export is writing to {self}: wait for it, or stop it") from None
-                except OSError as error:  # some file systems have no locks
-                    log.warning("%s cannot be locked (%s); other exports are not kept out", self, error.strerror)
-                for path in self.path.glob(f"{_PARTIAL}*"):
-                    path.unlink()
+            try:
+                # With `is_current`, a lost lease fails the next write instead of ending the process.
+                held.enter_context(owned(self.storage, _LOCK, is_current=lambda: True))
+            except (BlockingIOError, lease.Held):
+                raise DatasetError(f"another export is writing to {self}: wait for it, or stop it") from None
+            for path in self.path.glob(f"{_PARTIAL}*") if self.storage.is_local else ():
+                self.storage.remove(path.name)
             revoke_runs(self.storage, TASKS)
             yield
 
@@ -94,7 +92,7 @@ class Destination:
         """Write a file atomically."""
         if isinstance(data, str):
             self._texts[name], data = data, data.encode()
-        if not self.storage.is_local or is_in_attempt():  # whose temporary files are not beside the clips either
+        if not self.storage.is_local or is_fenced(self.storage):  # then no temporary file is beside the clips either
             self.storage.write(name, data)
             return
         path = self / name

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import pyarrow as pa
 
+from curation.dataset.attempts import restore_lost
 from curation.dataset.column_writer import write_batches
 from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
@@ -37,6 +38,8 @@ def replace_tables(dataset: Dataset, clips: list[str] | None, sources: list[str]
 
     `clips`: None leaves that table as it is. `spent`: further files of `clips/` to delete.
     """
+    if lost := restore_lost(dataset.storage):  # the new files may have been made without it
+        raise OSError(f"{dataset.storage.url(lost[0])} was missing for a while; run the same command again")
     plan = {"sources": sources, "delete_sources": sorted(set(dataset.part_files("sources")).difference(sources))}
     if clips is not None:
         plan |= {"rename": clips, "delete": [*sorted(set(dataset.part_files("clips")).difference(clips)), *spent]}
@@ -47,6 +50,7 @@ def replace_tables(dataset: Dataset, clips: list[str] | None, sources: list[str]
 def finish_compaction(dataset: Dataset) -> None:
     """Carry out a compaction that is written down; without one, delete files that an earlier one left half done."""
     storage = dataset.storage
+    restore_lost(storage)
     staged = {f"{folder}/{name}" for folder in NEW_FILES for name in storage.list(folder) if name.startswith(NEXT)}
     if (plan := dataset.compaction()) is not None:
         storage.sync("clips")  # the plan's writer may have been killed before it did

@@ -22,6 +22,7 @@ from curation.dataset.steps import discard_steps
 from curation.dataset.storage import Storage
 from curation.plural import plural
 from pipelines.catalog.dataset import SCORED, Dataset, DatasetError, check_is_dataset
+from pipelines.catalog.outputs import revoke_outputs
 from pipelines.catalog.rows.journal import forget
 from pipelines.catalog.tables.change import Change, unchanged
 from pipelines.catalog.tables.unfinished import JOB, MERGE
@@ -183,6 +184,7 @@ def _finish(dataset: Dataset, journal: dict[str, Any], show: Show) -> list[str]:
     """Returns what went wrong in other datasets."""
     storage = dataset.storage
     videos = [Removed(*each) for each in journal["videos"]]
+    revoke_outputs(storage)
     add_removed(storage, videos)
     delete_uploads(storage, (each.source_uri for each in videos))
     show("updating decisions")

@@ -27,6 +27,7 @@ from curation.scorers.overlays.recurring import Example, Template, detail_of, le
 from curation.scorers.overlays.scorer import Overlays
 from curation.video.clip_frames import sample_luma
 from pipelines.catalog.dataset import Dataset, check_is_dataset
+from pipelines.catalog.outputs import removals, write_unless_removed
 from pipelines.catalog.rows.corrected_overlays import Sides, is_centred_in, mark_sides
 from pipelines.catalog.rows.journal import OVERLAY, YES, Change, Edits
 from pipelines.catalog.tables.media import clip_media
@@ -87,6 +88,7 @@ def _find(dataset: Dataset, show: Show, learn: bool, overlaid_rows: bool) -> lis
     """Without `overlaid_rows`, the rows in `Mark.overlaid` are empty: one mark may be in millions of videos."""
     check_is_dataset(dataset)
     open_for_reading(dataset)
+    removed_before = removals(dataset.storage)
     journal = Edits(dataset).refresh().with_prefix(OVERLAY)
     drawn = {clip_id for clip_id, fields in journal.items() if YES in fields.values()}
     clips, cache = SearchedClips(dataset, drawn), read_cache(dataset)
@@ -96,8 +98,10 @@ def _find(dataset: Dataset, show: Show, learn: bool, overlaid_rows: bool) -> lis
             return []
         cache = _learned(dataset, examples, drawn, show)
         _search_new(dataset, clips, _unsearched(clips, cache), cache, show)
+        _store(dataset, cache, removed_before)
     elif len(new := _unsearched(clips, cache)):
         _search_new(dataset, clips, new, cache, show)
+        _store(dataset, cache, removed_before)
     marks = [
         _mark(template, clips.rows(numbers), journal, overlaid_rows)
         for template, numbers in zip(cache.templates, cache.showing, strict=True)
@@ -121,14 +125,19 @@ def _unsearched(clips: SearchedClips, cache: MarkCache) -> np.ndarray:
 
 
 def _search_new(dataset: Dataset, clips: SearchedClips, new: np.ndarray, cache: MarkCache, show: Show) -> None:
-    """Search the clips with the numbers `new`, and store the cache with them."""
+    """Search the clips with the numbers `new`, and add them to the cache."""
     showing = [array("Q", numbers) for numbers in cache.showing]
     rows = clips.rows(new) if cache.templates else ()
     for number, index in _in_tasks(partial(_search, cache.templates), dataset, rows, len(new), show):
         showing[index].append(number)
     cache.searched = np.sort(np.concatenate([cache.searched, new]))
     cache.showing = [np.sort(np.array(numbers, np.uint64)) for numbers in showing]
-    write_cache(dataset, cache)
+
+
+def _store(dataset: Dataset, cache: MarkCache, removed_before: list[Any]) -> None:
+    """Write the cache, unless a takedown has met the search: a template may then have pixels of the removed video."""
+    with suppress(PermissionError):
+        write_unless_removed(dataset.storage, removed_before, partial(write_cache, dataset, cache))
 
 
 def forget_marks_of(dataset: Dataset, clip_ids: Collection[str]) -> None:

@@ -13,6 +13,7 @@ from curation.dataset.versions import Hold, Versions
 from curation.decisions.rules import DECISION_NAME
 from curation.plural import plural
 from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.outputs import as_owner_of_export
 
 
 class VersionUse(NamedTuple):
@@ -42,11 +43,15 @@ def keep_version(
         holder: who keeps it; by default the user of this process.
 
     Raises:
-        DatasetError: the name is taken or not allowed, or a shard is missing or damaged.
+        DatasetError: the name is taken or not allowed, a shard is missing or damaged, or an export is running.
     """
     if not re.fullmatch(DECISION_NAME, name) or name.startswith(("run-", "subset-")):
         allowed = "letters, digits, and - _ . after the first letter, and do not begin with run- or subset-"
         raise DatasetError(f"{name!r} cannot name a version: use {allowed}")
+    return as_owner_of_export(versions.storage, versions.name, lambda: _keep(versions, name, show, verify, holder))
+
+
+def _keep(versions: Versions, name: str, show: Callable[[int], None], verify: bool, holder: str | None) -> Hold:
     newest = versions.newest()
     if newest is None:
         raise DatasetError(f"{versions.storage.url(versions.export)} is no complete export; export it first")
@@ -104,8 +109,12 @@ def release_version(versions: Versions, name: str) -> None:
     if name not in versions.hold_names():
         there = ", ".join(hold.name for hold in versions.holds()) or "none"
         raise DatasetError(f"the export {versions.name} has no hold called {name!r}; there are: {there}")
-    versions.drop(name)
-    versions.collect()
+
+    def release() -> None:
+        versions.drop(name)
+        versions.collect()
+
+    as_owner_of_export(versions.storage, versions.name, release)
 
 
 def list_versions(versions: Versions) -> list[VersionUse]:

@@ -47,7 +47,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.clips.delivery import AS_STORED
+from curation.clips.delivery import AS_STORED, OutputFormat
 from curation.dataset import schema, shard_summary
 from curation.dataset.attempts import TASKS, revoke_runs
 from curation.dataset.shard_listing import add_version, check_format, totals, write_listing
@@ -59,10 +59,12 @@ from curation.decisions.rules import read_share
 from curation.decisions.sampling_rules import SPLIT
 from curation.decisions.split import SPLITS, VALIDATION
 from curation.moved import former
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, check_is_dataset
+from pipelines.catalog.decisions.files import check_name, read_decision
+from pipelines.catalog.outputs import as_owner_of_export, removals
 from pipelines.catalog.tables.media import MediaChanged as MediaChanged
 from pipelines.catalog.tables.media import clip_media as clip_media
-from pipelines.catalog.tables.unfinished import REMOVAL
+from pipelines.catalog.transaction import open_for_reading
 from pipelines.export.limits import rendering_limits
 from pipelines.export.shards._loader_config import OVERRIDE
 from pipelines.export.shards._plans import Plans, folder_of
@@ -117,6 +119,7 @@ def export(
     quality: str | None = None,
     verify: bool = False,
     show: Callable[[Exported], None] = lambda done: None,
+    wait: bool = False,
 ) -> dict[str, Any]:
     """Write the shards of decision `name`. Returns what index.json holds; with splits, the sum of both, and each
     under `splits`.
@@ -130,14 +133,43 @@ def export(
     `verify`: read shards that are there against their checksums, and write those again that are damaged. Held
     versions are repaired from intact copies; if a shard has none, the result counts the `damaged_holds`.
     `show` is told after every shard and re-encoded clip. What it raises ends the export; the same call resumes it.
+    `wait`: for another export of this name to end, instead of being refused.
 
     Raises:
-        DatasetError: there is no such dataset or decision.
+        DatasetError: there is no such dataset or decision, or it is being exported.
         OSError: the shards cannot be written; those already complete stay and are not written again.
     """
     where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
+    storage, top = where.storage, f"shards/{name}"
+    check_is_dataset(where)
+    open_for_reading(where, settled=True)  # what it finishes is not the export's to write
+    read_decision(where, check_name(name))  # a mistyped name gets no lock
+    choose_format = partial(
+        chosen_format,
+        storage,
+        top,
+        codec=codec,
+        size=size,
+        fps=fps,
+        even_motion=even_motion,
+        header_crop=header_crop,
+        quality=quality,
+    )
+    write = partial(_export, where, name, ShardLimits(shard_bytes, shard_clips), layout, choose_format, verify, show)
+    return as_owner_of_export(storage, name, write, wait=wait)
+
+
+def _export(
+    where: Dataset,
+    name: str,
+    shard_limits: ShardLimits,
+    layout: str,
+    choose_format: Callable[[], OutputFormat],
+    verify: bool,
+    show: Callable[[Exported], None],
+) -> dict[str, Any]:
     rows = where.storage.stamps("clips")
-    removals = _removals(where.storage)
+    removed_before = removals(where.storage)
     plans = Plans(where, name)
     decision, total = plans.record, plans.record["clips"]["kept"]
     splits = [split for split in plans.splits if split]
@@ -147,9 +179,7 @@ def export(
     check_format(storage, top)
     append = appends(storage, name, layout)
     limits = rendering_limits(where)
-    video = chosen_format(
-        storage, top, codec=codec, size=size, fps=fps, even_motion=even_motion, header_crop=header_crop, quality=quality
-    )
+    video = choose_format()
     folders = {split: folder_of(name, split) for split in plans.splits}
     versions, every_folder = Versions(storage, name), (top, *(f"{top}/{split}" for split in SPLITS))
     # Mark the export as incomplete, and remove what an earlier one left.
@@ -195,11 +225,11 @@ def export(
                 append,
                 masks=masks_overlays(decision),
             )
-            planned[split] = plan.shards(format, ShardLimits(shard_bytes, shard_clips), verify, encodes=not copies)
+            planned[split] = plan.shards(format, shard_limits, verify, encodes=not copies)
         for split, folder in folders.items():
             stems = ((f"{folder}/{number:06d}", some) for number, some in planned[split])
             calls = ((storage.uri, stem, some, verify, limits, held.get(stem, ())) for stem, some in stems)
-            about = None if copies else -(-total // shard_clips)  # only re-encoding uses several CPUs
+            about = None if copies else -(-total // shard_limits.clips)  # only re-encoding uses several CPUs
             made = each(write_shard, calls, local=partial(write_shard, written=written), number=about)
             with afresh(), _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):  # tasks write here
                 for shard, failed in chain(((entry, []) for entry in plans.splits[split].unchanged), made):
@@ -215,9 +245,9 @@ def export(
                     )
                     show(done)
             lost[split] = errors.count
-    if _removals(storage) != removals or (done.errors and not rows.items() <= storage.stamps("clips").items()):
+    if removals(storage) != removed_before or (done.errors and not rows.items() <= storage.stamps("clips").items()):
         # Meanwhile a video was removed, or a job has ended and moved the clips of small videos. Whole shards stay.
-        return export(where, name, shard_bytes=shard_bytes, shard_clips=shard_clips, verify=verify, show=show)
+        return _export(where, name, shard_limits, layout, choose_format, verify, show)
     # Remove stale shards, then write the summaries, the card and, last, index.json.
     contents = {}
     for split, folder in folders.items():
@@ -259,12 +289,6 @@ def export(
         one | {key: f"{split}/{one[key]}" for key in ("url", "index")} for split in splits for one in shards[split]
     ]
     return summary(listed, done.errors) | {"version": version, "splits": indexes} | warned
-
-
-def _removals(storage: Storage) -> list[Any]:
-    """Return what is different once a removal has begun."""
-    stamps = storage.stamps("")
-    return [stamps.get(REMOVAL), stamps.get("removed.jsonl")]
 
 
 @contextmanager

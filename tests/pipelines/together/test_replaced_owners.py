@@ -3,8 +3,6 @@
 The successor stands for another machine: it sees no file lock, and takes the owner for dead.
 """
 
-import builtins
-import fcntl
 import json
 import os
 import threading
@@ -14,96 +12,21 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import count
 
-import pyarrow as pa
 import pytest
 
-import clipmill
-from curation import mounts
 from curation.dataset import _fence, lease
-from curation.dataset.attempts import PREFIX, TASKS, Revoked, Run, writing_as
+from curation.dataset.attempts import SPARES, TASKS, Revoked, Run, writing_as
 from curation.dataset.owner import owned
 from curation.dataset.storage import Storage
 from pipelines.api.whole_job import curate
-from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
-from pipelines.catalog.tables.locks import TABLES_LOCK, exclusive, tables_locked
-from pipelines.catalog.transaction import transaction
-from pipelines.changes.join import join
-from pipelines.errors import JobFailed, Refused
+from pipelines.catalog.tables.locks import exclusive, tables_locked
+from pipelines.errors import JobFailed
 from pipelines.job.execution.local import LocalExecutor
-from pipelines.job.verify import verify
-from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
+from tests.pipelines.together.replacing import contents, is_replaced, take_over
 from workers.tasks import in_threads
 
 pytestmark = pytest.mark.xdist_group("seaweedfs")
-ON_DISK = [(builtins, "open"), *((os, name) for name in ("mkdir", "replace", "link", "unlink", "remove", "rmdir"))]
-ON_STORE = ("pipe_file", "put_file", "cp_file", "rm_file", "rm", "call_s3", "info")
-
-
-@pytest.fixture
-def root(place, request, tmp_path, monkeypatch):
-    """On GPFS an owner has a lease, and on NFS a file lock that the server can take away."""
-    monkeypatch.setattr(fcntl, "flock", lambda file, how: None)
-    monkeypatch.setattr(lease, "_is_dead", lambda owner: True)
-    monkeypatch.setattr(lease, "_SETTLE_S", 0)
-    monkeypatch.setattr(lease, "RENEW_S", 3600)
-    if place == "s3":
-        return request.getfixturevalue("s3_bucket")
-    (tmp_path / "mountinfo").write_text(f"2 1 0:9 / {tmp_path} rw - {place} server:/x rw")
-    monkeypatch.setattr(mounts, "PROCESS", tmp_path)
-    return str(tmp_path)
-
-
-def contents(storage):
-    storage.fs.invalidate_cache()
-    found = {}
-    for path in storage.fs.find(storage.base):
-        if not any(mark in path for mark in (PREFIX, "/.tmp-", ".lock", lease.NAME)):
-            found[path] = storage.fs.cat_file(path)
-    return found
-
-
-def take_over(storage):
-    with _fence.using([]):
-        with owned(storage, TABLES_LOCK):
-            pass
-        with owned(storage, ".decisions.lock", folder="decisions"):
-            pass
-
-
-def has_only_a_check(name, arguments, options):
-    """A store cannot tie a deletion or a conditional write to a claim, so one that has passed its check arrives."""
-    return name in ("rm_file", "rm") or arguments[0] == "delete_objects" or options.get("mode") == "create"
-
-
-def is_replaced(storage, work, number):
-    """Run `work`, and replace it before this call. Return False if it has made fewer calls."""
-    calls, expected, thread = count(), [], threading.RLock()
-
-    def frozen(name, call, *arguments, **options):
-        with thread:
-            is_counted = not storage.is_local or storage.base in str(arguments[:2])
-            if expected or not is_counted or next(calls) != number:
-                return call(*arguments, **options)
-            expected.append(None)
-            take_over(storage)
-            expected[0] = contents(storage)
-            answer = call(*arguments, **options)
-            if has_only_a_check(name, arguments, options):
-                expected[0] = contents(storage)
-            return answer
-
-    with pytest.MonkeyPatch.context() as patch:
-        for owner, name in ON_DISK if storage.is_local else [(storage.fs, name) for name in ON_STORE]:
-            patch.setattr(owner, name, partial(frozen, name, getattr(owner, name)))
-        try:
-            work()
-        except (OSError, DatasetError, JobFailed, Refused):
-            if not expected:
-                raise
-    assert not expected or contents(storage) == expected[0], f"it wrote after it was replaced at call {number}"
-    return bool(expected)
 
 
 def change_in_every_way(storage):
@@ -117,6 +40,11 @@ def change_in_every_way(storage):
     storage.remove("clips/a")
     storage.remove_all(["clips/f", "edits/c"])
     storage.remove_tree("media")
+
+
+def write_the_same_names(storage):
+    for name in ("clips/a", "clips/b", "clips/f", "edits/c", "media/d", "media/g"):
+        storage.write(name, b"the successor's")
 
 
 @contextmanager
@@ -148,12 +76,12 @@ def long(*values):
         *(long("s3", owner) for owner in (exclusive, as_worker, as_rank)),
     ],
 )
-def test_no_kind_of_change_by_any_kind_of_owner_arrives_late(root, owner):
+def test_no_kind_of_change_by_any_kind_of_owner_arrives_late(contested_root, owner):
     for number in count():
-        storage = Storage(f"{root}/{number}")
+        storage = Storage(f"{contested_root}/{number}")
         storage.make_folder()
         with owner(storage):
-            if not is_replaced(storage, partial(change_in_every_way, storage), number):
+            if not is_replaced(storage, partial(change_in_every_way, storage), number, write_the_same_names):
                 break
     assert number > 20
     assert storage.fs.find(storage.base) in (
@@ -162,58 +90,27 @@ def test_no_kind_of_change_by_any_kind_of_owner_arrives_late(root, owner):
     )
 
 
-@pytest.fixture(scope="module")
-def made(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("made")
-    with in_process():
-        curate(job(write_short_films(folder / "videos", 2), folder / "data"))
-    return folder
-
-
-def join_a_column(dataset, videos):
-    join(dataset, pa.table({"clip_id": dataset.clips(["clip_id"])["clip_id"], "stars": [4, 5]}))
-
-
-def remove_a_video(dataset, videos):
-    clipmill.remove(str(dataset), videos / "000.mp4")
-
-
-def decide_and_prune(dataset, videos):
-    decide(str(dataset), {"duration_s": {"drop_lowest": "50%"}}, "default")
-    clipmill.prune(str(dataset), "default")
-
-
-def curate_anew(dataset, videos):
-    with in_process():
-        curate(job(videos, str(dataset)))
-
-
-@pytest.mark.parametrize(
-    ("place", "command"),
-    [
-        ("gpfs", join_a_column),
-        long("s3", join_a_column),
-        *(long("gpfs", command) for command in (remove_a_video, decide_and_prune, curate_anew)),
-    ],
-)
-def test_a_replaced_command_leaves_a_whole_dataset(root, made, command, request):
-    """The long ones make hundreds of calls, of the kinds that are tested above, so a sample must do."""
-    for number in count(2, 23) if request.node.get_closest_marker("long") else count():
-        dataset = Dataset(f"{root}/{number}")
-        storage = dataset.storage
-        for path in made.glob("data/job.yaml" if command is curate_anew else "data/**/*.*"):
-            storage.write(str(path.relative_to(made / "data")), path.read_bytes())
-        with suppress(Revoked), transaction(dataset, tables=True):
-            if not is_replaced(storage, partial(command, dataset, made / "videos"), number):
-                break
-        with transaction(dataset, tables=True):
-            assert not verify(dataset).problems, number
-    assert number > 5
+@pytest.mark.parametrize("place", ["s3"])
+def test_a_spare_is_deleted_and_replaced_with_its_file(contested_root):
+    storage = Storage(contested_root)
+    with tables_locked(storage):
+        storage.write("media/a", b"first")
+        is_replaced(storage, partial(storage.remove_tree, "media"), 0, only_changes=True)
+    with tables_locked(storage):
+        assert storage.read("media/a") == b"first"
+        storage.write("media/a", b"second")
+        storage.write("media/b", b"new")
+        assert sorted(map(storage.read, storage.files_below(SPARES)))[1:] == [b"new", b"second"]
+        storage.remove("media/a")
+        storage.remove_tree("media")
+    with tables_locked(storage):
+        assert not storage.files_below("media")
+        assert [name.endswith(".json") for name in storage.files_below(SPARES)] == [True]
 
 
 @pytest.mark.parametrize("place", ["gpfs"])
-def test_the_processes_of_a_replaced_job_store_nothing(root, made, monkeypatch):
-    storage, submit = Storage(f"{root}/out"), LocalExecutor.submit
+def test_the_processes_of_a_replaced_job_store_nothing(contested_root, tmp_path, monkeypatch):
+    storage, submit = Storage(f"{contested_root}/out"), LocalExecutor.submit
 
     def replaced_first(*arguments):
         take_over(storage)
@@ -222,13 +119,13 @@ def test_the_processes_of_a_replaced_job_store_nothing(root, made, monkeypatch):
     monkeypatch.setattr(LocalExecutor, "submit", replaced_first)
     monkeypatch.setattr("curation.cluster.connection.is_chosen", lambda address: False)
     with pytest.raises(JobFailed, match="another clipmill has taken over"):
-        curate(job(made / "videos/000.mp4", storage.root))
+        curate(job(write_short_films(tmp_path / "videos", 1), storage.root))
     assert not [*storage.list("clips"), *storage.list("media"), *storage.list("sources")]
 
 
 @pytest.mark.parametrize("place", ["gpfs", "s3"])
-def test_a_renewal_that_freezes_after_its_check_leaves_the_successors_lease(root, monkeypatch):
-    storage, frozen, woken, ended = Storage(root), threading.Event(), threading.Event(), threading.Event()
+def test_a_renewal_that_freezes_after_its_check_leaves_the_successors_lease(contested_root, monkeypatch):
+    storage, frozen, woken, ended = Storage(contested_root), threading.Event(), threading.Event(), threading.Event()
     owner, name = (os, "replace") if storage.is_local else (storage.fs, "cp_file")
     move = getattr(owner, name)
 
@@ -252,8 +149,8 @@ def test_a_renewal_that_freezes_after_its_check_leaves_the_successors_lease(root
 
 
 @pytest.mark.parametrize("place", ["gpfs"])
-def test_a_late_renewal_of_an_earlier_version_does_not_end_its_successor(root, monkeypatch):
-    storage, late, exits = Storage(root), json.dumps({"id": "earlier"}).encode(), []
+def test_a_late_renewal_of_an_earlier_version_does_not_end_its_successor(contested_root, monkeypatch):
+    storage, late, exits = Storage(contested_root), json.dumps({"id": "earlier"}).encode(), []
     monkeypatch.setattr(os, "_exit", exits.append)
     monkeypatch.setattr(lease, "RENEW_S", 0.01)
     storage.write(lease.NAME, late)
@@ -265,8 +162,8 @@ def test_a_late_renewal_of_an_earlier_version_does_not_end_its_successor(root, m
 
 
 @pytest.mark.parametrize("place", ["gpfs"])
-def test_the_successor_on_the_tables_also_revokes_the_claim_on_the_choices(root):
-    storage = Storage(root)
+def test_the_successor_on_the_tables_also_revokes_the_claim_on_the_choices(contested_root):
+    storage = Storage(contested_root)
     with tables_locked(storage), owned(storage, ".decisions.lock", folder="decisions"):
         with pytest.raises(Revoked), storage.new_file("clips/late"), _fence.using([]), tables_locked(storage):
             assert not storage.names("decisions")
@@ -274,8 +171,8 @@ def test_the_successor_on_the_tables_also_revokes_the_claim_on_the_choices(root)
 
 
 @pytest.mark.parametrize("place", ["gpfs"])
-def test_a_write_of_another_thread_outlasts_a_claim(root):
-    storage = Storage(root)
+def test_a_write_of_another_thread_outlasts_a_claim(contested_root):
+    storage = Storage(contested_root)
     with ExitStack() as writing, ThreadPoolExecutor(1) as other, exclusive(storage):
         other.submit(writing.enter_context, storage.new_file("shards/a")).result()
     assert storage.list("shards") == ["a"]
@@ -283,8 +180,8 @@ def test_a_write_of_another_thread_outlasts_a_claim(root):
 
 @pytest.mark.parametrize("place", ["gpfs"])
 @pytest.mark.parametrize("mounted", ["clips", "decisions"])
-def test_an_owner_writes_to_a_folder_that_is_a_bind_mount(root, mounted, tmp_path, monkeypatch):
-    storage, replace = Storage(f"{root}/data"), os.replace
+def test_an_owner_writes_to_a_folder_that_is_a_bind_mount(contested_root, mounted, tmp_path, monkeypatch):
+    storage, replace = Storage(f"{contested_root}/data"), os.replace
     storage.make_folder(mounted)
     point = storage.path(mounted)
     with (tmp_path / "mountinfo").open("a") as file:

@@ -45,7 +45,7 @@ def only_in_transactions():
             top, is_open = name.partition("/")[0], transactions._open
             seen.add(top)
             allowed = is_open.tables | is_open.choices if top in CHOICES else is_open.tables
-            if top not in DERIVED and storage.uri not in allowed:
+            if top not in DERIVED and storage.uri not in allowed and "/.writing-" not in storage.path(name):
                 outside.add(storage.path(name))
             return original(storage, name, *arguments, **options)
 
@@ -84,7 +84,12 @@ def test_nothing_writes_outside_a_transaction(tmp_path):
 def test_only_the_transaction_takes_the_locks():
     """The two others lock to make an id once, and for the service's folder."""
     users = {name for name in modules() if "pipelines.catalog.tables.locks" in imported(name)}
-    assert users == {"pipelines.catalog.transaction", "pipelines.catalog.tables.identity", "pipelines.job.output"}
+    assert users == {
+        "pipelines.catalog.transaction",
+        "pipelines.catalog.outputs",
+        "pipelines.catalog.tables.identity",
+        "pipelines.job.output",
+    }
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"command": 1}'])

@@ -1,0 +1,20 @@
+import fcntl
+
+import pytest
+
+from curation import mounts
+from curation.dataset import lease
+
+
+@pytest.fixture
+def contested_root(place, request, tmp_path, monkeypatch):
+    """On GPFS an owner has a lease, and on NFS a file lock that the server can take away."""
+    monkeypatch.setattr(fcntl, "flock", lambda file, how: None)
+    monkeypatch.setattr(lease, "_is_dead", lambda owner: True)
+    monkeypatch.setattr(lease, "_SETTLE_S", 0)
+    monkeypatch.setattr(lease, "RENEW_S", 3600)
+    if place == "s3":
+        return request.getfixturevalue("s3_bucket")
+    (tmp_path / "mountinfo").write_text(f"2 1 0:9 / {tmp_path} rw - {place} server:/x rw")
+    monkeypatch.setattr(mounts, "PROCESS", tmp_path)
+    return str(tmp_path)
