@@ -1,4 +1,4 @@
-"""Folders outside a dataset that hold copies of its clips, so that `clipmill remove` can name them.
+"""Folders outside a dataset that hold copies of its clips, so that `clipmill remove` can find them.
 
 Each folder is one small file in `exports/.locations/`: commands that run at once never write the same one.
 """
@@ -15,16 +15,31 @@ from curation.dataset.storage import Storage
 LOCATIONS = "exports/.locations"
 LATENTS_NOTE = "latents.json"
 """The file by which a folder of precomputed latents is known."""
+LATENTS_CHANGED = ".last-removal"
+"""A file there whose content changes whenever `clipmill remove` rewrites a shard. Runs then open them again."""
 log = logging.getLogger("clipmill.export")
 
 
 def note_copy(dataset: Storage, folder: Path | str) -> None:
     """Note a folder in the dataset. One that is read-only can be copied from all the same."""
-    uri = Storage(folder).uri.encode(errors="surrogateescape")
+    uri = _uri(folder)
     try:
-        dataset.write(f"{LOCATIONS}/{hashlib.sha256(uri).hexdigest()[:16]}", uri)
+        dataset.write(_note(uri), uri)
     except OSError as error:
         log.warning("%s cannot be written to (%s), so clipmill remove will not know of %s", dataset.uri, error, folder)
+
+
+def forget_copy(dataset: Storage, folder: Path | str) -> None:
+    """Delete the note of a folder that has been deleted. Raises OSError."""
+    dataset.remove(_note(_uri(folder)))
+
+
+def _uri(folder: Path | str) -> bytes:
+    return Storage(folder).uri.encode(errors="surrogateescape")
+
+
+def _note(uri: bytes) -> str:
+    return f"{LOCATIONS}/{hashlib.sha256(uri).hexdigest()[:16]}"
 
 
 def clips_in_latents(folder: Storage) -> set[str]:

@@ -4,6 +4,8 @@ METRICS = "metrics.jsonl"
 CURVES = "curves.parquet"
 SAMPLES = "samples"
 BATCHES = "batches"
+DATASETS = ".datasets.json"
+"""In the folder of the run itself: the datasets that it has read, by which `clipmill remove` knows it as theirs."""
 _STEPS_A_FILE = 100  # one is read whole for a step's clips, and has 8 MB at a batch of 1,536
 
 

@@ -40,12 +40,18 @@ def datasets_of(urls: Iterable[str]) -> list[str]:
     return sorted(found)
 
 
-def note_in_datasets(urls: Iterable[str], place: str) -> None:
-    """Tell the datasets of these shards about a file or folder with copies of their clips, for `clipmill remove`."""
+def note_in_datasets(urls: Iterable[str], place: str) -> list[str]:
+    """Tell the datasets of these shards about a file or folder with copies of their clips, for `clipmill remove`.
+
+    Returns those datasets.
+    """
+    noted = []
     with suppress(PermissionError):  # a user may be allowed to read only the shards
         for dataset in datasets_of(urls):
             if InputStorage(dataset).exists("decisions"):  # a note of latents can name any folder
                 note_copy(Storage(dataset), place)
+                noted.append(dataset)
+    return noted
 
 
 def dataset_in_path(folder: str) -> str | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import json
 import logging
 import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -14,14 +15,18 @@ from typing import Any
 import torch
 import torch.distributed as dist
 
+from curation.dataset.storage import Storage
+from curation.runs.captions import caption_files_of
+from curation.runs.files import DATASETS
+from curation.stored_records import parse_record
 from model._device import available_memory
 from model.data.buckets import Bucket
 from model.data.faults import is_passing
-from model.data.origins import note_in_datasets
+from model.data.origins import note_in_datasets, removed_clips
 from model.data.shards import DataError
 from model.data.table import SampleTable
 from model.training._first_rank import on_first_rank
-from model.training._output import Folder, is_there, output_folder, remove_files, write_file
+from model.training._output import Folder, is_there, output_folder, read_file, remove_files, write_file
 from model.training.checkpoints.manifest import (
     Manifest,
     newest_manifest,
@@ -189,13 +194,14 @@ def _train_stage(
     stage, folder = config.stages[number - 1], stage_folder(config, number)
     free = _memory_budget(ranks)
     run_data = RunData(config.output)
-    watch = DataWatch(run_data, config) if run_data.pins else None
+    watch = DataWatch(run_data, config)
     failed = attempt.failed_layout(number)
     trainer = prepare(
         config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked, below=failed, attempt=attempt
     )
     if first:
         _check_later(config, number, trainer.family, ranks, free)
+    watch.add_latents(trainer.data.table)
     assert trainer.layout is not None
     footprint, data = trainer.layout.footprint, trainer.data
 
@@ -210,6 +216,7 @@ def _train_stage(
         trainer.run(validation, _held_out_loss(trainer), watch, attempt, on_accepted)
     except ClipsRemoved:
         log.warning("%s: `clipmill remove` has changed its data; reopening it at step %d", stage.name, trainer.step)
+        on_first_rank(partial(_delete_removed_captions, config, data), ranks.control)
         has_result = False
     else:
         export_stage(trainer, _result(config, number))
@@ -239,7 +246,17 @@ def _note_run(config: TrainConfig, stage: StageConfig, data: StageData) -> None:
     tables = [data.table, data.pictures]
     if config.saving.validate_every:
         tables.append(clips_to_sample(config.data, stage, data).table)
-    note_in_datasets((url for table in tables for url in table.urls), str(output_folder(config.output)))
+    output = output_folder(config.output)
+    if datasets := note_in_datasets((url for table in tables for url in table.urls), str(output)):
+        with suppress(FileNotFoundError, ValueError):
+            datasets += parse_record(dict, read_file(output / DATASETS), DATASETS).get("datasets", [])
+        write_file(output / DATASETS, json.dumps({"datasets": sorted(set(datasets))}).encode())
+
+
+def _delete_removed_captions(config: TrainConfig, data: StageData) -> None:
+    """Delete the captions that were still being encoded when `clipmill remove` looked for them."""
+    names = caption_files_of(Storage(config.output), removed_clips(data.table.urls))
+    remove_files(output_folder(config.output), names)
 
 
 def _held_out_loss(trainer: StageTrainer) -> HeldOutLoss | None:

@@ -1,7 +1,8 @@
 """`clipmill remove` and `clipmill prune`: show what will be deleted, ask, and delete it."""
 
 import sys
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import click
@@ -9,7 +10,7 @@ import click
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words.formatting import clip_count, clock, count, size
-from pipelines.changes.removal.plan import Deletion
+from pipelines.changes.removal.plan import Deletion, Trace
 from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands._part_progress import in_parts, on_address
@@ -28,11 +29,12 @@ _dry_run = click.option("--dry-run", is_flag=True, help="Show what would be dele
 @on_address
 @plainly
 def remove_command(dataset: str, sources: tuple[str, ...], yes: bool, dry_run: bool, address: str | None) -> None:
-    """Remove videos from DATASET: from its media, tables, decisions, shards, reports and search index.
+    """Remove videos from DATASET: from its own files, and from the latents and validation videos made of them.
 
     SOURCE is a path or URL, a file name, a pattern such as '*/trailers/*', a source_id, or the clip_id of one of the
-    video's clips. The video file itself is not touched. It is listed in DATASET/removed.jsonl, so that `clipmill
-    curate` does not add it again. Exported folders that hold its clips are named, not changed.
+    video's clips. The video is listed in DATASET/removed.jsonl, so that `clipmill curate` does not add it again.
+    What remains is named: the video file unless it was uploaded, folders that were exported elsewhere, and trained
+    weights.
 
     The video is also removed from the parts of a merged dataset, and from the datasets that were merged from DATASET.
     """
@@ -46,7 +48,6 @@ def remove_command(dataset: str, sources: tuple[str, ...], yes: bool, dry_run: b
             click.echo("warning: run this again when the datasets that were not found are back", err=True)
         if done.exports:
             click.echo("warning: check the exported folders above: export to them again, or delete them", err=True)
-            click.echo("  latents are updated by repeating `clipmill train precompute`", err=True)
 
 
 @click.command("prune")
@@ -99,12 +100,19 @@ def _removal_lines(plan: Deletion) -> list[str]:
             lines.append(title)
         for place, n in datasets.items():
             lines.append(f"  {place}: " + (clip_count(n) if n >= 0 else "not found; it may still hold them"))
-    lines += ["Exported folders, which are not changed:"] * bool(plan.exports)
-    for folder, n in plan.exports.items():
-        lines.append(
-            f"  {folder}: " + (f"still holds {clip_count(n)}" if n > 0 else "not found; a copy may hold clips")
-        )
-    return lines
+    return [*lines, *_trace_lines("To delete:", plan.deleted), *_trace_lines("What remains:", plan.remaining)]
+
+
+def _trace_lines(title: str, traces: Sequence[Trace]) -> list[str]:
+    """Return a line for each place, but only for the first of many that hold the same."""
+    lines, seen = [], Counter[str]()
+    for trace in traces:
+        seen[trace.what] += 1
+        if trace.remains or seen[trace.what] <= _LISTED:
+            lines.append(f"  {trace.place}: {trace.what}")
+    if len(lines) < len(traces):
+        lines.append(f"  and {count(len(traces) - len(lines))} more")
+    return [title, *lines] if lines else []
 
 
 def _pruning_lines(plan: Deletion) -> list[str]:

@@ -7,9 +7,11 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
+from curation.dataset.copies import forget_copy
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from curation.fetch.input_policy import InputPolicy
+from curation.runs.files import DATASETS
 from curation.stored_records import parse_record
 from curation.url_secrets import PublicError, public, without_secrets
 from pipelines.catalog.dataset import Dataset
@@ -135,6 +137,9 @@ class JobStore:
 def _release_versions(run: Storage) -> None:
     """End a run's holds on its data, which would otherwise keep their shards for ever."""
     try:
+        if run.exists(DATASETS):
+            for dataset in parse_record(dict, run.read(DATASETS), run.url(DATASETS))["datasets"]:
+                forget_copy(Storage(dataset), run.url())
         if not run.exists("data.json"):
             return
         for each in parse_record(dict, run.read("data.json"), run.url("data.json"))["exports"]:

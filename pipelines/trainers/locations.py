@@ -13,12 +13,22 @@ def remember(dataset: Dataset, folder: Path | str) -> None:
     note_copy(dataset.storage, folder)
 
 
-def holding(dataset: Dataset, clip_ids: Collection[str]) -> dict[str, int]:
-    """By exported folder, how many of these clips it has files of; -1 for a folder that cannot be reached from here."""
+def noted_places(dataset: Dataset) -> set[str]:
+    """Return the URIs of the files and folders that have got copies of the dataset's clips."""
     storage = dataset.storage
     uris = {storage.read(f"{LOCATIONS}/{name}").decode(errors="surrogateescape") for name in storage.list(LOCATIONS)}
     for record in storage.fs.glob(storage.path("exports/*/*/.clipmill.json")):  # also those of earlier releases
         uris.add(Storage(storage.url(record.removeprefix(f"{storage.path()}/").rpartition("/")[0])).uri)
+    return uris
+
+
+def holding(dataset: Dataset, clip_ids: Collection[str], places: Collection[str] | None = None) -> dict[str, int]:
+    """Count, by exported folder, the clips that it has files of; -1 for a folder that cannot be reached from here.
+
+    Args:
+        places: where to look; by default in all `noted_places`.
+    """
+    uris = noted_places(dataset) if places is None else places
     found = {}
     for uri in sorted(uris) if clip_ids else ():
         try:

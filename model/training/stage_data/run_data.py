@@ -15,14 +15,17 @@ from functools import partial
 from itertools import takewhile
 from typing import Any, NamedTuple
 
+from curation.dataset.copies import LATENTS_CHANGED
 from curation.dataset.shard_listing import VersionError, inside
 from curation.dataset.versions import Hold, Versions
 from curation.fetch.input_policy import from_environment
 from curation.stored_records import parse_record
 from curation.url_secrets import without_secrets
 from model.data.faults import is_passing
+from model.data.input_storage import InputStorage
 from model.data.retrying_storage import RetryingStorage
-from model.data.shards import DataError
+from model.data.shards import DataError, folder_of
+from model.data.table import SampleTable
 from model.training._output import Folder
 from model.training.output_lock import guarded
 from model.training.run_file.config import StageConfig, TrainConfig, data_of
@@ -250,9 +253,21 @@ class DataWatch:
         self._began_with = [versions.hold(name) for versions, name in self._holds]
         self._pause_s = 0.0 if all(versions.storage.is_local for versions, _ in self._holds) else _STORE_POLL_S
         self._next_removal_s = self._next_newer_s = 0.0
+        self._latents: dict[str, bytes] = {}
+
+    def add_latents(self, table: SampleTable) -> None:
+        """Watch the folders of latents among a stage's shards too."""
+        for folder in {folder_of(table.urls[shard]) for shard in table.shards_of_latents()}:
+            self._latents[folder] = _last_removal(folder)
+            if "://" in folder:
+                self._pause_s = _STORE_POLL_S
 
     def has_lost_clips(self) -> bool:
-        """Return whether `clipmill remove` has changed a version since the watch began."""
+        """Return whether `clipmill remove` has changed a version or latents since the watch began."""
+        for folder, last in self._latents.items():
+            with suppress(OSError):
+                if _last_removal(folder) != last:
+                    return True
         for (versions, name), before in zip(self._holds, self._began_with, strict=True):
             with suppress(OSError):  # a store that does not answer is asked again
                 if versions.hold(name) not in (None, before):
@@ -279,6 +294,13 @@ class DataWatch:
                         "%s has a newer version, %s; the run stays on %s. %s", source, newest, pin.version, _UPDATE
                     )
                     del self._pins[source]
+
+
+def _last_removal(latents: str) -> bytes:
+    try:
+        return InputStorage(latents).read(LATENTS_CHANGED)
+    except (FileNotFoundError, PermissionError):
+        return b""
 
 
 def _drop_hold(versions: Versions, name: str) -> None:

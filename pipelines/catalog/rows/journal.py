@@ -255,7 +255,16 @@ def forget(dataset: Dataset, clip_ids: Sequence[str] | pa.Array) -> None:
             table = edits.read_change(name)
             rest = table.filter(pc.invert(pc.is_in(table["clip_id"], gone)))
             if len(rest) < len(table):
+                rest = rest if len(rest) else _without_words(rest)
                 dataset.storage.write(f"edits/{name}", parquet_bytes(rest))
         corrected_scores.forget_scores(dataset, gone.to_pylist())
         corrected_columns.forget_column_values(dataset, gone.to_pylist())
         dataset.storage.remove_leftovers("edits")
+
+
+def _without_words(change: pa.Table) -> pa.Table:
+    """Return an emptied change without its description, which can quote a caption."""
+    about = json.loads(change.schema.metadata[_ABOUT])
+    if about["action"] != FOLLOWED:
+        about["action"] = "edit of a removed video"
+    return change.replace_schema_metadata(change.schema.metadata | {_ABOUT: json.dumps(about)})

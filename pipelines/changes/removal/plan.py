@@ -21,12 +21,15 @@ from pipelines.catalog.rows.corrected_rows import CorrectedRows, split_origins
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.changes.removal import shards
+from pipelines.changes.removal._copies import held_in_exports
 from pipelines.changes.removal._tables import Source, Tables
+from pipelines.changes.removal._takedown import Takedown
+from pipelines.changes.removal._takedown import Trace as Trace
 from pipelines.changes.removal.media import with_strays
+from pipelines.changes.removal.places import find_traces
 from pipelines.choices.footage.former_clips import former_clips
 from pipelines.inputs.removed import COLUMNS, Removed, aliases_of, identities, is_removed, read_removed
 from pipelines.inputs.sources import absolute
-from pipelines.trainers.locations import holding
 
 
 @dataclass(frozen=True)
@@ -37,7 +40,8 @@ class Deletion:
         sources: URIs of the removed videos, their duplicates included.
         clips, seconds, bytes: of the clips whose media is deleted.
         shards: of `remove`, by folder, how many of these clips its shards hold.
-        exports: of `remove`, by exported folder, how many of them it still holds. These folders are not changed.
+        exports: of `remove`, by exported folder, how many of them it still holds. Only folders outside the dataset
+            are listed, and these are not changed.
         decisions: of `prune`, by decision that was not named, how many of these clips it keeps.
         similar: of `remove`, by URI of another video, how many of its clips are near-duplicates of these. They stay.
         done_before: of `remove`, an earlier run has removed these videos, and nothing is left to delete.
@@ -45,6 +49,7 @@ class Deletion:
         merged: by dataset that was merged from this one, how many clips `remove` deletes there, or `prune` spares for
             it; -1 if it was not found.
         namesakes: of `remove`, URIs of other videos that had the same path before a merge. They stay.
+        deleted, remaining: of `remove`, each `place` that holds something of the videos, and `what` that is.
     """
 
     sources: tuple[str, ...] = ()
@@ -59,6 +64,8 @@ class Deletion:
     parts: dict[str, int] = field(default_factory=dict)
     merged: dict[str, int] = field(default_factory=dict)
     namesakes: tuple[str, ...] = ()
+    deleted: tuple[Trace, ...] = ()
+    remaining: tuple[Trace, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -107,10 +114,14 @@ def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
                 seconds[sample["clip_id"]] = sample["duration_s"]
                 of_uri[shown[sample["source_uri"]]].add(sample["clip_id"])
     videos = [each._replace(clip_ids=tuple(sorted(of_uri[each.source_uri].union(each.clip_ids)))) for each in videos]
-    exports = holding(dataset, {clip for each in videos for clip in each.clip_ids})
-    done = not seconds and not tables.sources("source_uri", uris)
+    takedown = Takedown(dataset, videos, seconds)
+    exports, traces = held_in_exports(takedown), find_traces(takedown)
+    deleted = tuple(trace for trace in traces if not trace.remains)
+    remaining = tuple(trace for trace in traces if trace.remains)
+    done = not (seconds or deleted or tables.sources("source_uri", uris))
     in_shards, similar = tables.in_shards(seconds), tables.similar(theirs)
     deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, similar, done)
+    deletion = replace(deletion, deleted=deleted, remaining=remaining)
     if dataset.storage.exists(PARTS):
         namesakes = {row.source_uri for uri in uris for row in tables.containing(f"{uri}#")} - uris
         deletion = replace(deletion, namesakes=tuple(sorted(namesakes)))

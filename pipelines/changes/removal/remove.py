@@ -13,43 +13,26 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import pyarrow as pa
-
 from curation.dataset.parts import canonical_uri
-from curation.dataset.schema import SOURCES
-from curation.dataset.segment import parquet_bytes
-from curation.dataset.steps import discard_steps
 from curation.dataset.storage import Storage
 from curation.plural import plural
-from pipelines.catalog.dataset import SCORED, Dataset, DatasetError, check_is_dataset
+from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.outputs import revoke_outputs
-from pipelines.catalog.rows.journal import forget
-from pipelines.catalog.tables.change import Change, unchanged
 from pipelines.catalog.tables.unfinished import JOB, MERGE
 from pipelines.catalog.transaction import transaction
 from pipelines.changes.own_media import copying_media
-from pipelines.changes.removal import decisions, shards
-from pipelines.changes.removal._versions import purge_versions
-from pipelines.changes.removal.media import Show, moving_out, show_written
+from pipelines.changes.removal import decisions
+from pipelines.changes.removal._takedown import Takedown
+from pipelines.changes.removal.media import Show
 from pipelines.changes.removal.parts import JOURNAL as JOURNAL
 from pipelines.changes.removal.parts import follow_parts, parts_holding, stranded_clips, uris_of
+from pipelines.changes.removal.places import clear_places
 from pipelines.changes.removal.plan import Deletion, Planner, Removal, plan_removal, planning
 from pipelines.choices.clip_changes import changing
-from pipelines.choices.footage.former_clips import forget_clips
-from pipelines.choices.footage.record import write_records
-from pipelines.choices.review import marks
 from pipelines.errors import Refused
-from pipelines.export.shards.card import exported_clips, renew_card
-from pipelines.inputs.removed import Removed, add_removed, identities
-from pipelines.inputs.uploads import delete_uploads
-from pipelines.search.index import update_index
-from pipelines.search.user_cache import delete_cached
-from pipelines.spec import SpecError
-from pipelines.spec.changes import resolve
-from pipelines.store.commit import Complete, compact, finish_compaction
+from pipelines.inputs.removed import Removed, add_removed
+from pipelines.store.commit import compact
 from pipelines.store.dependents import dependents
-from pipelines.store.duplicates import near_duplicates_of
-from pipelines.store.lookups import RowsByFile
 
 Confirm = Callable[[Deletion], bool]
 _at_work: ContextVar[frozenset[str]] = ContextVar("at_work", default=frozenset())
@@ -107,8 +90,7 @@ def _with_parts(dataset: Dataset, videos: Sequence[Removed], deletion: Deletion)
             continue
         part = Dataset(place)
         its = _with_parts(part, videos, plan_removal(part, uris).deletion if uris else Deletion())
-        parts, exports = deletion.parts | {place: its.clips} | its.parts, deletion.exports | its.exports
-        deletion = replace(deletion, parts=parts, exports=exports, done_before=False)
+        deletion = replace(_with_places(deletion, its), parts=deletion.parts | {place: its.clips} | its.parts)
     return deletion
 
 
@@ -124,9 +106,19 @@ def _with_merged(changed: list[Dataset], videos: Sequence[Removed], deletion: De
                 changed.append(other)
                 if uris := uris_of(other, videos):
                     its = plan_removal(other, uris).deletion
-                    merged, exports = deletion.merged | {each.place: its.clips}, deletion.exports | its.exports
-                    deletion = replace(deletion, merged=merged, exports=exports, done_before=False)
+                    deletion = replace(_with_places(deletion, its), merged=deletion.merged | {each.place: its.clips})
     return deletion
+
+
+def _with_places(deletion: Deletion, other: Deletion) -> Deletion:
+    """Return the deletion with the places that it reaches through another dataset."""
+    return replace(
+        deletion,
+        exports=deletion.exports | other.exports,
+        deleted=tuple(dict.fromkeys(deletion.deleted + other.deleted)),
+        remaining=tuple(dict.fromkeys(deletion.remaining + other.remaining)),
+        done_before=False,
+    )
 
 
 def _carry_out(dataset: Dataset, uris: Sequence[str], show: Show, in_parts: bool) -> None:
@@ -164,7 +156,7 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
     """Carry out the journal, if there is one. The caller holds the dataset's lock.
 
     Raises:
-        DatasetError: after all else is done, if a part or a merged dataset could not be changed.
+        DatasetError: after all else is done, if a part, a merged dataset or a copy of the clips could not be changed.
     """
     storage = dataset.storage
     if not storage.exists(JOURNAL):
@@ -176,42 +168,24 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
     finally:
         _at_work.reset(token)
     if failures:
-        others = "all its parts, or the datasets that were merged from it"
+        others = "all its parts, the datasets that were merged from it, or the copies of its clips"
         raise DatasetError(f"removed from {dataset}, but not from {others} ({failures[0]}); run this again later")
 
 
 def _finish(dataset: Dataset, journal: dict[str, Any], show: Show) -> list[str]:
-    """Returns what went wrong in other datasets."""
+    """Returns what went wrong in other datasets, runs and folders."""
     storage = dataset.storage
     videos = [Removed(*each) for each in journal["videos"]]
     revoke_outputs(storage)
     add_removed(storage, videos)
-    delete_uploads(storage, (each.source_uri for each in videos))
-    show("updating decisions")
-    decisions.drop_rows(dataset, journal["seconds"])
-    purge_versions(storage, journal["seconds"], show)
-    shards.purge(storage, journal["seconds"], show)
-    forget(dataset, list(journal["seconds"]))
-    forget_clips(dataset, journal["seconds"])
-    with transaction(dataset):
-        write_records(dataset, dict.fromkeys(identities(videos)))
-    show("updating tables")
-    _drop_videos(dataset, videos, journal["media"], show)
-    update_index(dataset, create=False)
+    takedown = Takedown(dataset, videos, *(journal[key] for key in ("seconds", "media", "exports", "report")), show)
+    clear_places(takedown, late=False)
     failures = _remove_from_parts(dataset, videos, show) if journal.get("parts") else []
     follow_parts(dataset)
     failures += _remove_from_merged(dataset, videos, show)
-    delete_cached(dataset)
-    marks.forget_marks_of(dataset, journal["seconds"])
-    discard_steps(storage)  # those of an interrupted job hold frames of its long videos
-    for name in journal["exports"]:
-        exported = RowsByFile(dataset, exported_clips(storage, name))
-        renew_card(dataset, name, ((part, exported.of(part.name)) for part in exported.parts))
-    decisions.refresh(dataset, journal["report"], show)
-    for folder in ("", "decisions", "sets", "statistics"):
-        storage.remove_leftovers(folder)
+    clear_places(takedown, late=True)
     storage.remove(JOURNAL)
-    return failures
+    return failures + takedown.failures
 
 
 def _remove_from_parts(dataset: Dataset, videos: Sequence[Removed], show: Show) -> list[str]:
@@ -250,25 +224,3 @@ def _remove_from_merged(dataset: Dataset, videos: Sequence[Removed], show: Show)
         except (DatasetError, OSError) as error:
             failures.append(str(error))
     return failures
-
-
-def _drop_videos(dataset: Dataset, videos: list[Removed], media: list[str], show: Show) -> None:
-    storage = dataset.storage
-    finish_compaction(dataset)
-    waiting = tuple(f"{SCORED}{each.source_id}" for each in videos)
-    storage.each(storage.remove, [f"clips/{name}" for name in storage.list("clips") if name.startswith(waiting)])
-    # The last row of a URI counts: this one file takes all of the videos' clips from every reader at once.
-    rows = pa.Table.from_pylist([{"source_uri": each.source_uri, "status": "removed"} for each in videos], SOURCES)
-    live = [int(name[10:-8]) for name in dataset.part_files("sources") if name.startswith("part-live-")]
-    storage.write(f"sources/part-live-{max(live, default=-1) + 1:06d}.parquet", parquet_bytes(rows))
-    change = Change.of(_duplicates(dataset)).then(moving_out(storage, media))
-    compact(dataset, change, without=rows["source_uri"], show=partial(show_written, show))
-    storage.each(storage.remove, [f"media/{name}" for name in media])  # also one that only damaged clips point to
-
-
-def _duplicates(dataset: Dataset) -> Complete:
-    """Clips that were duplicates of a removed one no longer are."""
-    try:
-        return near_duplicates_of(resolve(str(dataset), ()), dataset)
-    except SpecError:  # a takedown must not depend on job.yaml
-        return unchanged
