@@ -24,6 +24,7 @@ from pipelines.dashboard._marks_page import MarksPage
 from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._page_work import query
 from pipelines.dashboard._scoring import Queue
+from pipelines.dashboard._takedown import takedown_routes
 from pipelines.dashboard.body_limit import BodyLimit
 from pipelines.dashboard.clip_page import read_clip, show_clip, show_places
 from pipelines.dashboard.compare_page import ComparePage
@@ -80,6 +81,7 @@ def attach(
     link, registry.train_link = root_path + base, train_link
     app.include_router(routes(registry), prefix=base)
     app.include_router(browse_routes(registry, link, home, runs_jobs, queue), prefix=base)
+    app.include_router(takedown_routes(registry), prefix=base)
     app.include_router(export_routes(registry, link, home, runs_jobs), prefix=base)
     app.include_router(shards_routes(registry, runs, link, home, train_link), prefix=base)
     app.include_router(run_routes(runs, registry, link, home, run_controls), prefix=base)

@@ -1,4 +1,4 @@
-// The Browse page's choices about whole videos: a box around an overlay, a crop and a drop.
+// The Browse page's choices about whole videos: a box around an overlay, a crop, a drop and a takedown.
 import { $ } from "../dom.js";
 import { correct, drawEditor, footage, onStored } from "./editor.js";
 import { target } from "./edits.js";
@@ -9,6 +9,7 @@ import { boxing, setBoxing } from "./rectangle.js";
 import { allowed, send, sendAndShow } from "./saving.js";
 import { isSelected, selectedCount } from "./selection.js";
 import { clips, opened, openedClip, view } from "./state.js";
+import { askTakedown } from "./takedown.js";
 import { toast } from "./toast.js";
 import { clipsWord, fileName } from "./words.js";
 
@@ -54,6 +55,7 @@ export function startVideos() {
     "draw-box": () => startBox(opened),
     "box-selection": () => startBox(Math.max(0, clips.findIndex(isSelected))),
     "drop-video": () => dropVideo(openedClip),
+    "take-down": () => { askTakedown(openedClip); },
     "crop-video": () => correct({ action: "crop", rectangle: footage.crop === "manual" ? asFractions(footage.box) : footage.crop, whole_videos: true }),
   };
   for (const [id, act] of Object.entries(clicks)) $(id).onclick = () => inOrder(act);

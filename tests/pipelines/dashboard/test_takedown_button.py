@@ -1,0 +1,74 @@
+"""A video is taken down from Browse."""
+
+import time
+from pathlib import Path
+
+import pytest
+from fastapi import FastAPI, Request
+from playwright.sync_api import Browser, expect
+from starlette.testclient import TestClient
+
+import clipmill
+from pipelines.dashboard._browse_routes import browse_routes
+from pipelines.dashboard._takedown import takedown_routes
+from pipelines.dashboard.files import routes
+from pipelines.dashboard.registry import Registry
+from tests.pipelines.dashboard.pages import WAIT_MS, serving_app, watched
+from tests.synthetic import make_dataset
+
+
+@pytest.fixture
+def dataset(tmp_path: Path) -> Path:
+    return make_dataset(tmp_path / "data", clips=6)
+
+
+def app_of(dataset: Path) -> FastAPI:
+    app, registry = FastAPI(), Registry([str(dataset)])
+    for router in (routes(registry), browse_routes(registry, "", ""), takedown_routes(registry)):
+        app.include_router(router)
+    return app
+
+
+def videos_of(dataset: Path) -> set[str]:
+    return {clip.source_id for clip in clipmill.open(dataset)}
+
+
+def test_the_dialog_says_what_goes_and_what_remains_and_asks_once(one_browser: Browser, dataset: Path) -> None:
+    before, clip = videos_of(dataset), next(iter(clipmill.open(dataset)))
+    left = sum(each.source_id != clip.source_id for each in clipmill.open(dataset))
+    with one_browser.new_context() as context, serving_app(app_of(dataset)) as address:
+        context.set_default_timeout(WAIT_MS)
+        with watched(context.new_page(), address) as page:
+            page.goto(f"{address}/d/data/browse?clip={clip.clip_id}")
+            page.get_by_role("button", name="Take down").click()
+            expect(page.locator("#takedown-goes")).to_contain_text("from the dataset, its decisions and its shards")
+            expect(page.locator("#takedown-remains")).to_contain_text("the source file")
+            page.get_by_role("button", name="Cancel").click()
+            assert videos_of(dataset) == before
+            page.get_by_role("button", name="Take down").click()
+            page.get_by_role("button", name="Take it down").click()
+            expect(page.locator("#takedown-dialog")).to_contain_text("was taken down")
+            page.locator("#takedown-dialog").get_by_role("button", name="Close").click()
+            expect(page.locator(".tile")).to_have_count(left)
+    assert videos_of(dataset) == before - {clip.source_id}
+
+
+def test_only_one_video_goes_as_it_was_shown_and_only_for_who_may_change_the_dataset(dataset: Path) -> None:
+    app, before = app_of(dataset), videos_of(dataset)
+
+    @app.middleware("http")
+    async def as_a_service(request: Request, call_next):
+        request.scope["may_change"] = "reader" not in request.headers
+        return await call_next(request)
+
+    http, link = TestClient(app), "/d/data/browse/takedown"
+    first, second, *_ = sorted(before)
+    order = {"video": first, "key": http.get(f"{link}/plan", params={"video": first}).json()["key"]}
+    assert http.post(link, json=order, headers={"reader": "yes"}).status_code == 403
+    assert http.post(link, json=order | {"video": "*"}).status_code == 422
+    status = http.post(link, json=order | {"video": second}).json()
+    while status.get("running"):
+        time.sleep(0.05)
+        status = http.get(link).json()
+    assert (status["failed"], "nothing was removed" in status["message"]) == (True, True)
+    assert videos_of(dataset) == before
