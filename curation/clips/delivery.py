@@ -159,7 +159,7 @@ class Delivery:
         """The limit that the source's quality sets; None for a fixed quality. Scaling makes a source's errors finer."""
         if self.format.quality != "source" or self.format.size or self.format.fps:
             return None
-        return coarsest_qp(self.source_bits_per_pixel, self.stored.width, self.stored.height)
+        return coarsest_qp(self.source_bits_per_pixel, self.stored.width, self.stored.height, self.stored.rate_fps)
 
     @property
     def is_cropped(self) -> bool:

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 _EFFICIENCY = {"hevc": 2, "vp9": 2, "av1": 2}  # how many bits of H.264 one of theirs is worth, at most
 _COARSEST_QP = {0.08: 23, 0.15: 22}  # below so many bits per pixel; cameras record more: 1080p30 at 17 Mbit/s has 0.27
+_CAMERA_BITS_A_SECOND = 15e6  # of H.264; larger and faster frames need fewer bits a pixel: 4K60 at 60 Mbit/s has 0.12
 _SMALLEST_PX = 640 * 360  # smaller frames take few bytes, and a trainer does not scale their errors away
 _BLOCK_PX = 8
 _EVERY = 3  # of the blocks' rows and columns
@@ -50,9 +51,11 @@ def bits_per_pixel(info: "VideoInfo") -> float | None:
     return round(bits / (info.width * info.height), 4)
 
 
-def coarsest_qp(source_bits_per_pixel: float | None, width: int, height: int) -> int | None:
+def coarsest_qp(source_bits_per_pixel: float | None, width: int, height: int, rate_fps: float = 0.0) -> int | None:
     """Return the limit for a source; None for one that gets the fixed high quality, such as a camera's original."""
     if source_bits_per_pixel is None or width * height < _SMALLEST_PX:
+        return None
+    if source_bits_per_pixel * width * height * rate_fps >= _CAMERA_BITS_A_SECOND:
         return None
     for bits, qp in _COARSEST_QP.items():
         if source_bits_per_pixel < bits:
@@ -62,7 +65,7 @@ def coarsest_qp(source_bits_per_pixel: float | None, width: int, height: int) ->
 
 def coarsest_qp_of(info: "VideoInfo") -> int | None:
     """Return `coarsest_qp` of a source video."""
-    return coarsest_qp(bits_per_pixel(info), *info.display_size)
+    return coarsest_qp(bits_per_pixel(info), *info.display_size, float(info.nominal_rate))
 
 
 def _sampled_dct(luma: np.ndarray) -> np.ndarray:

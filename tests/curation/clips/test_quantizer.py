@@ -11,7 +11,7 @@ import pytest
 
 from curation.clips import ClipSpan, EncodedClip, _delivered_frames, assemble, cut_clips, encode
 from curation.clips.delivery import DISTINCT_FRAMES, SOURCE_BITS, OutputFormat, plan_delivery
-from curation.clips.quantizer import Quantizers, bits_per_pixel, coarsest_qp
+from curation.clips.quantizer import Quantizers, bits_per_pixel, coarsest_qp, coarsest_qp_of
 from curation.clips.render import render, render_frames
 from curation.video.probe import probe
 from tests.curation.clips.deliveries import delivery_of
@@ -113,3 +113,24 @@ def test_an_export_drops_the_repeats_that_the_job_has_noted(tmp_path: Path, monk
     assert np.array_equal(render_frames(data, replace(searched, distinct_mask=0b111)), expected)  # an outdated note
     monkeypatch.delattr(_delivered_frames, "frame_changes")
     assert np.array_equal(render_frames(data, plan_delivery(clip.row, 0.4)), expected)
+
+
+@pytest.mark.parametrize(
+    ("width", "height", "rate_fps", "mbit_s", "is_web"),
+    [
+        *[(3840, 2160, 60, 60, False), (3840, 2160, 30, 35, False), (7680, 4320, 30, 80, False)],
+        *[(1920, 1080, 60, 17, False), (1920, 1080, 240, 50, False), (1920, 1080, 30, 17, False)],
+        *[(1920, 1080, 60, 9, True), (1280, 720, 30, 2.5, True), (3840, 2160, 24, 12, True)],
+    ],
+)
+def test_a_cameras_bit_rate_is_no_web_video_at_any_size_or_rate(width, height, rate_fps, mbit_s, is_web) -> None:
+    bits = mbit_s * 1e6 / (width * height * rate_fps)
+    row = {"width": width, "height": height, "frames": rate_fps, "rate_fps": rate_fps, "duration_s": 1.0}
+    assert bool(plan_delivery(row | {SOURCE_BITS: bits}, None).coarsest_qp) == is_web
+
+
+def test_a_job_takes_the_frame_rate_into_account(tmp_path: Path) -> None:
+    (tmp_path / "web.mp4").write_bytes(footage(SCALED, WEB))
+    info = probe(tmp_path / "web.mp4")
+    assert coarsest_qp_of(info)
+    assert coarsest_qp_of(replace(info, nominal_rate=info.nominal_rate * 1000)) is None
