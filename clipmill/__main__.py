@@ -3,6 +3,7 @@
 This module cannot be in `pipelines`, because that is one of the names.
 """
 
+import codecs
 import os
 import sys
 from importlib.util import find_spec
@@ -14,6 +15,7 @@ _COMMANDS_WITH_MODEL = ("train", "sample", "evaluate", "world", "ablate", "docto
 
 
 def _run() -> None:
+    _leave_ascii_locale()
     packages = ["curation", "workers", "pipelines"]
     if sys.argv[1:] and sys.argv[1] in _COMMANDS_WITH_MODEL:
         packages.append("model")
@@ -23,6 +25,12 @@ def _run() -> None:
     from pipelines.commands.main import run
 
     run()
+
+
+def _leave_ascii_locale() -> None:
+    """Start again in UTF-8 mode, for this process and all that it starts. Names and captions are seldom all ASCII."""
+    if codecs.lookup(sys.getfilesystemencoding()).name == "ascii" and os.environ.get("PYTHONUTF8") != "1":
+        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], os.environ | {"PYTHONUTF8": "1"})
 
 
 def _is_hidden(package: str) -> bool:

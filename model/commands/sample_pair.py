@@ -72,7 +72,7 @@ def _write_pair(folder: Path, order: SampleOrder) -> None:
     try:
         sample_of(start, output=folder / START)
     except (SamplingError, ValueError) as error:  # it may be an image model, or have another task
-        (folder / NO_START).write_text(f"The starting model cannot make this video: {error}")
+        (folder / NO_START).write_text(f"The starting model cannot make this video: {error}", "utf-8")
 
 
 def _weights_of(stage: Path, step: int, last_step: int) -> Path:

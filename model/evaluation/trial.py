@@ -248,7 +248,7 @@ def survey(folder: Path) -> Survey:
     config = from_anywhere(replace(config, data=data))
     for line in validate(config, quick=True):
         log.info("%s", line)
-    (folder / "train.yaml").write_text(render(config))
+    (folder / "train.yaml").write_text(render(config), "utf-8")
     table = SampleTable.open(config.data.shards)
     chosen = [select(table, wanted_of(stage)) for stage in config.stages]
     usable = reduce(np.intersect1d, [each.samples for each in chosen])

@@ -174,7 +174,7 @@ def log_folder(folder: Folder, *appended: str) -> Iterator[Path]:
         for name in appended:
             if (folder / name).exists():
                 Path(scratch, name).parent.mkdir(exist_ok=True)
-                Path(scratch, name).write_text((folder / name).read_text())
+                Path(scratch, name).write_bytes(read_file(folder / name))
         try:
             yield Path(scratch)
         finally:

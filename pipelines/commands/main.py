@@ -17,6 +17,7 @@ import click
 from curation import machine
 from curation.cluster.connection import KEPT, is_chosen
 from curation.stored_records import DamagedRecord, NewerFormat
+from curation.terminal import tolerate_any_text
 from curation.url_secrets import without_secrets
 from curation.version import __version__
 
@@ -158,6 +159,7 @@ def run() -> None:
 
     Taking the modules apart is slow, and DuckDB reports every object that outlives it as leaked.
     """
+    tolerate_any_text()
     try:
         main()
     except SystemExit as end:
@@ -184,6 +186,7 @@ def _main_and_no_more() -> None:
     That is how Ray Jobs run it. Ray's native threads have been seen to abort a process that had done all its work (two
     of eight jobs, on a busy machine), and a finished job would have counted as one that died.
     """
+    tolerate_any_text()
     code: object = 0
     try:
         main(prog_name="clipmill")

@@ -55,7 +55,7 @@ def preview(config: TrainConfig, output: Path, *, samples: int) -> Path:
         stages.append({"stage": stage, "notes": [data.summary, data.advice, *data.warnings], "samples": cards})
         if stage.lora is None:
             previous = model
-    page = jinja2.Template((files("model") / "training/tools/preview.html.j2").read_text(), autoescape=True)
+    page = jinja2.Template((files("model") / "training/tools/preview.html.j2").read_text("utf-8"), autoescape=True)
     output.parent.mkdir(parents=True, exist_ok=True)
     note_in_datasets((card["sample"].shard for each in stages for card in each["samples"]), str(output))
     output.write_text(page.render(stages=stages, family=config.model.family), encoding="utf-8")
