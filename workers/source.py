@@ -26,6 +26,7 @@ from curation.fetch.failures import RefusedByServer
 from curation.fetch.input_policy import Forbidden, enforce
 from curation.fetch.local_file import Fetched, fetched
 from curation.fetch.location import local_path
+from curation.fetch.opt_out import SKIP, OptOuts
 from curation.fetch.pace import Pace
 from curation.source import SourceReport, SourceSettings, SourceStage, StepsFinished, StoredSegment, failed_row
 from curation.source.position import reporting_position
@@ -92,6 +93,7 @@ class SourceActor:
                 cause["is_nodes_fault"] = True
                 raise CannotDecode("unreadable", f"{uri}: missing here, or not the file that the job's driver has")
             given = Given.loads(item.get("given"))
+            OptOuts(uri, skips=SKIP in given.place).read_inputs(given.opt_outs())
             stored = [StoredClip(*clip) for clip in json.loads(item.get("stored") or "[]")]
             with self._files.opened(uri, item.get("dataset"), asked, given.place, pace) as (source, steps):
                 known["checksum"] = steps.checksum

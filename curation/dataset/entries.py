@@ -14,8 +14,11 @@ import pyarrow as pa
 
 from curation.dataset.numbers import Mark, number_of
 from curation.dataset.plain_text import without_controls
+from curation.dataset.schema import SOURCE_TYPE
+from curation.fetch.content_credentials import UNKNOWN, combined_types
 from curation.fetch.entry import Entry as Entry
 from curation.fetch.entry import Span as Span
+from curation.fetch.opt_out import COLUMN as OPT_OUT
 
 CAPTION = "caption_source"
 TYPES = {"boolean": pa.bool_(), "integer": pa.int64(), "number": pa.float64(), "text": pa.string()}
@@ -23,6 +26,9 @@ MARK = b"from_input"
 """In the metadata of the fields of `clips/` that the inputs gave."""
 MISSING = frozenset(("nan", "n/a", "na", "null", "none", "#n/a", "#nv", "#div/0!", "#value!", "#num!", "#ref!"))
 """In lower case: what stands for no value in a column of numbers or booleans."""
+INHERITED_TYPE = f"source_{SOURCE_TYPE}"
+"""The input's column with the source type of a clip that is curated again. A second one has a suffix."""
+_OF_OWN_SHARDS = ("source_clip_id", "source_source_id")
 _EXACT_CHARACTERS = 13  # a fraction that is no longer was written so, as 0.4501953125 is
 
 
@@ -61,7 +67,13 @@ class Given:
             if isinstance(cell, str | list) and self.types.get(name, "text") == "text"
         }
         entries = [Entry(span, texts | row) for span, row in self.entries or [Entry(None, {})]]
-        return Given(entries, {**self.types, **dict.fromkeys(texts, "text")}, self.place)
+        columns = [name for name in texts if name != SOURCE_TYPE]  # that one is built in
+        return Given(entries, {**self.types, **dict.fromkeys(columns, "text")}, self.place)
+
+    def opt_outs(self) -> set[str]:
+        """Return the directives by which the inputs say that the video has opted out, as our own shards do."""
+        cells = (row.get(OPT_OUT) for _, row in self.entries)
+        return {directive for cell in cells if isinstance(cell, str) for directive in cell.split(", ")}
 
 
 def values_by_span(parts: list[dict[str, Any]]) -> list[tuple[Span | None, dict[str, Any]]]:
@@ -91,6 +103,11 @@ def _row(values: Mapping[str, Any], types: Mapping[str, str], commas: Collection
         for name, value in values.items()
         if name in types
     }
+    inherited = [str(value) for name, value in values.items() if name.startswith(INHERITED_TYPE)]
+    if inherited:
+        row[SOURCE_TYPE] = combined_types(*inherited)
+    elif all(name in values for name in _OF_OWN_SHARDS):  # a release that read no manifests has cut this clip
+        row[SOURCE_TYPE] = UNKNOWN
     if row.get(CAPTION) == "":  # it had only control characters
         del row[CAPTION]
     return row | {f"{CAPTION}_model": "input"} if CAPTION in row else row

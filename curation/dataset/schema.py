@@ -97,7 +97,11 @@ CLIPS: pa.Schema = _table(
         _field("source_id", pa.string(), "hash of the source's content, and of its time spans if a list gives any"),
         _field(CONTENT_ID, pa.string(), "hash of the content alone: the same for all time spans of a video"),
         _field("source_uri", pa.string(), "where the source was read from"),
-        _field(SOURCE_TYPE, pa.string(), "how the source was made, by its C2PA manifest, or none; null before 0.10"),
+        _field(
+            SOURCE_TYPE,
+            pa.string(),
+            "how the source was made, by its C2PA manifest; null before 0.10",
+        ),
         _field("start_pts", pa.int64(), "first frame's pts in the source", "time_base"),
         _field("end_pts", pa.int64(), "pts at which the last frame's display ends, exclusive", "time_base"),
         _field("time_base", pa.float64(), "seconds per pts unit of the source", "s"),

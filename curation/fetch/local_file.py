@@ -10,11 +10,13 @@ from typing import Any
 
 from fsspec.implementations.local import LocalFileSystem
 
+from curation.dataset.schema import SOURCE_TYPE
 from curation.errors import CannotDecode
 from curation.fetch import segmented
 from curation.fetch import web_page as _web_page
 from curation.fetch._dead_links import check_redirect
 from curation.fetch.archives import Archives
+from curation.fetch.content_credentials import UNKNOWN
 from curation.fetch.failures import failure_of
 from curation.fetch.frame_folder import write_video
 from curation.fetch.input_policy import check_allowed
@@ -22,6 +24,8 @@ from curation.fetch.location import file_system, is_unicode, is_web, without_que
 from curation.fetch.member import member_of
 from curation.fetch.opt_out import SKIP, OptOuts
 from curation.fetch.pace import Pace
+
+_REWRITTEN = {SOURCE_TYPE: UNKNOWN}  # a file that was put together here may have lost a manifest
 
 
 @dataclass(frozen=True)
@@ -53,9 +57,9 @@ def fetched(uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace |
         elif member.kind == "frames":
             if "fps" not in place:
                 raise CannotDecode("no_timestamps", f"{uri}: numbered frames need a frame rate; set input.fps")
-            yield Fetched(path := f"{folder}/frames.mov", write_video(member, place["fps"], path))
+            yield Fetched(path := f"{folder}/frames.mov", write_video(member, place["fps"], path), _REWRITTEN)
         elif member.kind == segmented.KIND:
-            yield Fetched(*segmented.write_joined(member, folder))
+            yield Fetched(*segmented.write_joined(member, folder), _REWRITTEN)
         else:
             suffix = re.search(r"\.[A-Za-z0-9]{1,5}\Z", member.name)
             archives.copy(member, place, path := f"{folder}/member{suffix[0] if suffix else ''}")
@@ -87,4 +91,4 @@ def _copied(uri: str, folder: str, pace: Pace, opt_outs: OptOuts) -> Fetched:
         opt_outs.read_page(copy)
         os.remove(copy)
     video, columns = _web_page.fetch_page(uri, folder, pace, opt_outs.read_headers)
-    return Fetched(video, columns=columns | opt_outs.columns())
+    return Fetched(video, columns=columns | opt_outs.columns() | _REWRITTEN)

@@ -36,6 +36,10 @@ class OptOuts:
             self._found.update(columns[COLUMN].split(", "))
         self._add(read_declarations(path).opt_outs, "C2PA manifest")
 
+    def read_inputs(self, directives: Iterable[str]) -> None:
+        """Take what a list or a sidecar says about the video."""
+        self._add(directives, f"column {COLUMN}")
+
     def _add(self, directives: Iterable[str], origin: str) -> None:
         self._found.update(directives)
         if self._found and self._skips:

@@ -11,7 +11,7 @@ VIDEO_SUFFIXES = frozenset(_SUFFIXES.split())
 """Of films by their name alone, so that one that is broken is a row that says so. Other files are looked into, except
 on servers, where that would take too long."""
 HEAD_BYTES = 4096
-_MP4_BOXES = (b"ftyp", b"moov", b"mdat", b"wide", b"skip", b"free", b"pnot")
+MP4_BOXES = (b"ftyp", b"moov", b"mdat", b"wide", b"skip", b"free", b"pnot")
 _NOT_FILMS = (b"heic", b"heix", b"mif1", b"msf1", b"avif", b"avis", b"crx ", b"M4A ", b"M4B ", b"M4P ")
 """Brands of photographs and of sound, which are kept in MP4's boxes too."""
 _STARTS = (
@@ -33,7 +33,7 @@ _PACKETS = ((0, 188), (4, 192), (0, 204))  # offset and size of MPEG transport p
 
 def is_film(head: bytes) -> bool:
     """Whether a file that begins with these bytes, `HEAD_BYTES` if it has so many, is of a kind that holds films."""
-    if head[4:8] in _MP4_BOXES:
+    if head[4:8] in MP4_BOXES:
         return head[4:8] != b"ftyp" or head[8:12] not in _NOT_FILMS
     if head.startswith(b"RIFF"):
         return head[8:12] == b"AVI "

@@ -24,6 +24,7 @@ from curation.dataset.segment import FinishedClip, Segment
 from curation.dataset.steps import Steps
 from curation.decisions.gates import apply_gates
 from curation.errors import CannotDecode
+from curation.fetch.content_credentials import combined_types
 from curation.scorers.built_in import with_first_versions
 from curation.scorers.frames import ClipFrames
 from curation.scorers.overlays.overlays import SourceLayout
@@ -123,7 +124,7 @@ class _ClipMaker:
                     made.failures.append(failure)
                     continue
                 clip.row[CONTENT_ID] = source.known[CONTENT_ID]
-                clip.row[SOURCE_TYPE] = source.source_type
+                clip.row[SOURCE_TYPE] = combined_types(source.source_type, clip.row.get(SOURCE_TYPE))
                 made.add(clip.row)
                 held.append(clip)
                 if sum(each.nbytes for each in held) >= chosen.segment_bytes or len(held) >= chosen.segment_clips:

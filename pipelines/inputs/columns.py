@@ -7,17 +7,21 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from curation.dataset.entries import CAPTION, MISSING
+from curation.dataset.entries import CAPTION, INHERITED_TYPE, MISSING
 from curation.dataset.list_layout import plain_name
 from curation.dataset.numbers import Mark, is_large_integer, read_number
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CLIPS, SOURCE_TYPE
 from curation.decisions.columns import BUILT_IN, RESERVED
+from curation.fetch.content_credentials import NO_MANIFEST
+from curation.fetch.opt_out import COLUMN as OPT_OUT
 
 MOST_COLUMNS = 256
 MOST_CHARACTERS = 1 << 16
 """Of a caption or a cell."""
 
 _TEXTS = re.compile(r"(.*_)?(id|key)|videoid|youtubeid|license|title")  # 7.1 and 7.10 are two of MiraData's clips
+_DECLARATIONS = {SOURCE_TYPE: INHERITED_TYPE, INHERITED_TYPE: f"{INHERITED_TYPE}_2", OPT_OUT: OPT_OUT}
+"""The columns that a clip carries whichever ones are chosen, with their names in `clips/`."""
 
 
 def widest(first: str | None, second: str | None) -> str | None:
@@ -59,6 +63,8 @@ class Columns:
             found[CAPTION], self._types[CAPTION] = text, "text"
         for key, cell in record.items():
             name = self._names[key] if key in self._names else self._name(key)
+            if name is None and key in _DECLARATIONS and cell and (key == OPT_OUT or cell != NO_MANIFEST):
+                name = _DECLARATIONS[key]
             if name is not None and (value := self._scalar(key, cell)) is not None:
                 while name in found:  # `Title` beside `title`
                     name += "_2"
@@ -106,6 +112,8 @@ class Columns:
         """The narrowest that a value may have. `types` widens it once the column's decimal mark is known."""
         if isinstance(value, float):
             return "number"
+        if name == OPT_OUT and value == "none":  # the directive of X-Robots-Tag, and no missing value
+            return "text"
         text = str(value).lower()
         point = read_number(text, ".")
         comma = point if text.isdecimal() else read_number(text, ",")

@@ -11,8 +11,9 @@ from curation.clips.clip import Stretch
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import mask_between
-from curation.dataset.schema import CAPTIONS, clip_caption
+from curation.dataset.schema import CAPTIONS, SOURCE_TYPE, clip_caption
 from curation.decisions.crop import masks_overlays
+from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.plural import plural
 from curation.scorers.transcript import words
 from curation.url_secrets import without_secrets
@@ -243,7 +244,7 @@ def plan(
     exported = open_kept(dataset, decision)
     stored = exported.clips.columns
     spoken = (*words.COLUMNS, words.EDITED) if model and model.makes_audio else ()
-    columns = [name for name in (*_OPTIONAL_COLUMNS, *spoken) if name in stored]
+    columns = [name for name in (*_OPTIONAL_COLUMNS, SOURCE_TYPE, OPT_OUT, *spoken) if name in stored]
     rows = _rows(exported, split, [*columns, *(template.columns(stored) if template else ())])
     found = ExportPlan(model, notes=exported.warnings(), template=template, at_pauses=bool(known_lengths) or not known)
     found.notes += secrets_warning(sum(without_secrets(row["source_uri"]) != row["source_uri"] for row in rows))

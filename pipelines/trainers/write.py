@@ -22,7 +22,10 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
+from curation.dataset.schema import SOURCE_TYPE
 from curation.errors import CannotDecode
+from curation.fetch.content_credentials import with_declarations
+from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.stored_records import NewerFormat, parse_record
 from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -284,7 +287,7 @@ def _write_clip(
         if delivery.pieces:
             delivery = replace(delivery, pieces=tuple(delivery.pieces[number] for number in missing))
         for number, made in zip(missing, rendered(stored_media(dataset, row), delivery, limits), strict=True):
-            out.put(f"{names[number]}.mp4", made)
+            out.put(f"{names[number]}.mp4", with_declarations(made, row.get(SOURCE_TYPE), row.get(OPT_OUT)))
     except CannotDecode as error:
         return LeftOut(row["clip_id"], row["source_uri"], row["start_s"], row["duration_s"], str(error))
     return None

@@ -2,7 +2,9 @@
 
 import datetime
 import io
+import json
 import re
+import shutil
 
 import c2pa
 import pytest
@@ -53,7 +55,7 @@ def new_signer():
     return c2pa.Signer.from_callback(key.sign, c2pa.C2paSigningAlg.ED25519, certificate, tsa_url=None)
 
 
-def signed(video, *assertions, ingredient=None, remote_url=None):
+def signed(video, *assertions, ingredient=None, remote_url=None, media_type="video/mp4"):
     out = io.BytesIO()
     with c2pa.Context.from_dict(_OFFLINE) as context:
         builder = c2pa.Builder({"assertions": assertions}, context=context)
@@ -62,7 +64,7 @@ def signed(video, *assertions, ingredient=None, remote_url=None):
         if remote_url:
             builder.set_remote_url(remote_url)
             builder.set_no_embed()
-        builder.sign(new_signer(), "video/mp4", io.BytesIO(video), out)
+        builder.sign(new_signer(), media_type, io.BytesIO(video), out)
     return out.getvalue()
 
 
@@ -104,14 +106,14 @@ def test_only_a_refusal_of_training_is_an_opt_out(plain, read, directive, opts_o
 def test_a_file_that_ends_anywhere_raises_nothing(plain, read):
     video = signed(plain, created(GENERATED))
     found = {read(video[:end]).source_type for end in range(0, len(video), 199)}
-    assert found - {GENERATED} == {"none", "unreadable"}
+    assert found - {GENERATED} == {"unknown", "unreadable"}
 
 
 def test_a_remote_manifest_is_not_fetched(plain, read, tmp_path):
     requests = []
     with web_server(tmp_path, requests.append) as server:
         video = signed(plain, created(GENERATED), remote_url=f"{server.url}/manifest.c2pa")
-        assert read(video).source_type == "none"
+        assert read(video).source_type == "unknown"
         box = b"uuid" + _MANIFEST_UUID + bytes(4) + b"other\0" + bytes(8)  # so that the library gets the file
         assert read(video + (len(box) + 4).to_bytes(4) + box).source_type == "unreadable"
     assert not requests
@@ -150,3 +152,123 @@ def test_a_job_stores_and_counts_declarations_and_the_manuals_rule_drops_generat
     (tmp_path / "rules.yaml").write_text(rule)
     kept = clipmill.open(out).filter(tmp_path / "rules.yaml")
     assert {clip.source_uri for clip in kept} == {stored["none"], stored["unreadable"]}
+
+
+CONTAINERS = {
+    "mp4": ("video/mp4", "-pix_fmt yuv420p"),
+    "fragmented.mp4": ("video/mp4", "-pix_fmt yuv420p -g 1 -movflags frag_keyframe+empty_moov"),
+    "mov": ("video/quicktime", "-pix_fmt yuv420p"),
+    "avi": ("video/avi", "-pix_fmt yuv420p"),
+    "gif": ("image/gif", ""),
+    "apng": ("image/png", ""),
+}
+CHEAP = {"scores": {"text": "off", "motion": "off"}, "clips": {"min": "0.5 s"}}
+
+
+def made(path, options=""):
+    ffmpeg(f"-f lavfi -i testsrc2=s=96x64:r=10:d=2 {options}", path)
+    return path.read_bytes()
+
+
+def curated(source, output, **options):
+    with in_process():
+        curate(job(source, output, input={"uris": [str(source)], **options}, **CHEAP))
+    return declared(output)
+
+
+def declared(dataset):
+    return sorted((clip.get("c2pa_source_type"), clip.get(COLUMN) or "") for clip in clipmill.open(dataset))
+
+
+@pytest.mark.parametrize("suffix", CONTAINERS)
+def test_each_container_is_read_and_its_remote_manifest_is_not_fetched(suffix, read, tmp_path):
+    media_type, options = CONTAINERS[suffix]
+    video, requests = made(tmp_path / f"a.{suffix}", options), []
+    assert read(video) == Declarations("none")
+    generated = signed(video, created(GENERATED), permission(REFUSAL), media_type=media_type)
+    assert read(generated) == Declarations(GENERATED, frozenset([REFUSAL]))
+    assert read(generated.replace(b"jumd", b"junk")).source_type in ("unreadable", "unknown")
+    with web_server(tmp_path, requests.append) as server:
+        remote = signed(video, created(GENERATED), remote_url=f"{server.url}/a.c2pa", media_type=media_type)
+        assert read(remote).source_type == "unknown"
+    assert not requests
+
+
+def test_what_cannot_be_examined_is_unknown(tmp_path):
+    (folder := tmp_path / "videos").mkdir()
+    for suffix in ("mkv", "ts"):
+        made(folder / f"a.{suffix}", "-pix_fmt yuv420p")
+    ffmpeg("-f lavfi -i testsrc=s=96x64:r=10:d=2", folder / "%03d.png")
+    assert curated(folder, tmp_path / "out", fps=10) == [("unknown", "")] * 3
+    assert read_declarations(str(tmp_path / "missing.mp4")).source_type == "unknown"
+
+
+@pytest.fixture(scope="module")
+def first(tmp_path_factory):
+    """Return a dataset with every declaration, and these as `declared` gives them."""
+    folder = tmp_path_factory.mktemp("declared")
+    (videos := folder / "videos").mkdir()
+
+    def other(name, hue):
+        return made(videos / name, f"-vf hue=h={hue} -pix_fmt yuv420p")
+
+    avi = signed(other("a.avi", 0), created(GENERATED), permission(REFUSAL), media_type="video/avi")
+    (videos / "a.avi").write_bytes(avi)
+    (videos / "b.mp4").write_bytes(signed(other("b.mp4", 60), created("digitalCapture")))
+    (videos / "c.mp4").write_bytes(signed(other("c.mp4", 120), created(GENERATED)).replace(b"jumd", b"junk"))
+    other("d.mp4", 180)
+    (videos / "d.json").write_text(f'{{"{COLUMN}": "none"}}')
+    other("e.mp4", 240)
+    other("f.mkv", 300)
+    expected = [(GENERATED, REFUSAL), ("digitalCapture", ""), ("unreadable", "")]
+    expected = sorted([*expected, ("none", "none"), ("none", ""), ("unknown", "")])
+    assert curated(videos, folder / "out") == expected
+    return folder / "out", expected
+
+
+@pytest.mark.parametrize("options", [{}, {"columns": []}], ids=["all columns", "no columns"])
+def test_declarations_outlast_curating_our_shards_twice(first, tmp_path, options):
+    dataset, expected = first
+    for name in ("second", "third"):
+        assert curated(dataset / "shards/default/000000.tar", tmp_path / name, **options) == expected
+        dataset = tmp_path / name
+    assert f"| {GENERATED} | 1 | 1 |" in (dataset / "shards/default/README.md").read_text()
+
+
+def test_an_opt_out_in_our_shards_is_skipped(first, tmp_path):
+    dataset, expected = first
+    kept = curated(dataset / "shards/default/000000.tar", tmp_path / "out", opt_out="skip")
+    assert kept == [each for each in expected if not each[1]]
+
+
+@pytest.mark.parametrize(
+    ("sidecar", "source_type"),
+    [
+        ({"c2pa_source_type": "none", "source_c2pa_source_type": GENERATED}, GENERATED),  # curated twice by 0.10
+        ({"clip_id": "a", "source_id": "b", "c2pa_source_type": None}, "unknown"),  # cut by 0.9
+    ],
+)
+def test_the_shards_of_earlier_releases_give_what_they_know(plain, tmp_path, sidecar, source_type):
+    (tmp_path / "a.mp4").write_bytes(plain)
+    (tmp_path / "a.json").write_text(json.dumps(sidecar))
+    assert curated(tmp_path / "a.mp4", tmp_path / "out") == [(source_type, "")]
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("options", [{}, {"model": "wan", "lengths": [17]}], ids=["as cut", "converted"])
+def test_declarations_outlast_a_trainers_folder(first, tmp_path, options):
+    dataset, expected = first
+    clipmill.open(dataset).export(tmp_path / "folder", caption="none", trigger="x", **options)
+    undeclared = {("unknown", ""): ("none", "")}  # these files have nothing to carry
+    assert set(curated(tmp_path / "folder", tmp_path / "out")) == {undeclared.get(each, each) for each in expected}
+
+
+def test_declarations_outlast_a_split_and_a_merge(first, tmp_path):
+    part, expected = shutil.copytree(first[0], tmp_path / "part"), first[1]
+    for clip in list(clipmill.open(part)):
+        clipmill.open(part).split_clip(clip.clip_id, 1.0)
+    made(tmp_path / "other.mp4", "-vf negate -pix_fmt yuv420p")
+    others = curated(tmp_path / "other.mp4", tmp_path / "other")
+    clipmill.merge([part, tmp_path / "other"], tmp_path / "merged", shards=True)
+    assert declared(tmp_path / "merged") == sorted(2 * expected + others)
+    assert set(curated(tmp_path / "merged/shards/default/000000.tar", tmp_path / "again")) == set(expected)
