@@ -23,12 +23,15 @@ from curation.clips.quantizer import coarsest_qp
 
 MAX_LOSS = 0.4
 """Fraction of the image inside the bars that a crop may remove, unless a rule on `crop_loss` says otherwise."""
+CROP_SUBJECT = "crop_subject"
+"""The column with the fraction of the subject that the clean rectangle keeps. Releases before 0.11 stored none."""
 TONE_MAPPED = ("hlg", "pq", "bt2020")
 """Values of `tone_mapping` that are never delivered as stored. Display P3 is common and near BT.709, so it is."""
 _SIDES = ("left", "top", "right", "bottom")
 BOX_COLUMNS = (
     *("width", "height", "crop_area", "picture_area"),
     *(f"{prefix}_{side}" for prefix in ("crop", "clean") for side in _SIDES),
+    CROP_SUBJECT,
 )
 """The columns that `boxes` reads, besides `MANUAL_CROP`."""
 SOURCE_BITS, DISTINCT_FRAMES = ENCODING_COLUMNS = ("bits_per_pixel_of_source", "distinct_frame_mask")
@@ -50,6 +53,9 @@ COLUMNS = (
 """The columns that `plan_delivery` reads."""
 _REPEATS = 0.97  # of the stored rate: 24 fps in 25 is below it, 29.97 in 30 is not
 SMALLEST_PX = 16
+_AMPLE_PX = 540  # the short side of half of 1080p
+_WHOLE_SUBJECT = 0.85
+_LARGEST_LOSS = 0.75  # 1024x576 of 1080p loses 0.72
 _OVERLAY_MARGIN = 0.02  # of the shorter side: an overlay's box is about so much larger than the overlay
 
 Size = tuple[int, int]
@@ -335,7 +341,7 @@ def boxes(columns: Mapping[str, np.ndarray], crop_limit: float | None) -> np.nda
     given = {name: np.asarray(columns.get(name, np.nan), np.float64) for name in (*BOX_COLUMNS, *MANUAL_CROP)}
     rectangles = {}
     if crop_limit is not None:
-        lost = crop_loss(given["crop_area"], given["picture_area"]).astype(np.float32)  # as a rule compares it
+        lost = judged_loss(given).astype(np.float32)  # as a rule compares it
         rectangles = {"crop": np.isfinite(lost), "clean": lost <= np.float32(crop_limit)}
     found = whole
     for prefix, allowed in (*rectangles.items(), ("manual", True)):
@@ -358,6 +364,20 @@ def crop_loss(crop_area: Any, picture_area: Any) -> Any:
     """Fraction of the image inside the bars that the clean rectangle leaves out."""
     inside = np.where(picture_area > 0, picture_area, 1)
     return np.round(np.clip(1 - crop_area / inside, 0, 1), 6)
+
+
+def is_ample(loss: Any, short_side_px: Any, subject: Any) -> Any:
+    """Return whether a crop leaves a large image with the whole subject, however it compares with `MAX_LOSS`."""
+    return (loss <= _LARGEST_LOSS) & (short_side_px >= _AMPLE_PX) & (subject >= _WHOLE_SUBJECT)
+
+
+def judged_loss(columns: Mapping[str, np.ndarray]) -> np.ndarray:
+    """Return the `crop_loss` that a limit is compared with, from `BOX_COLUMNS`: at most `MAX_LOSS` if `is_ample`."""
+    loss = crop_loss(columns["crop_area"], columns["picture_area"])
+    _, width = even_span(columns["width"], columns["clean_left"], columns["clean_right"])
+    _, height = even_span(columns["height"], columns["clean_top"], columns["clean_bottom"])
+    has_enough = is_ample(loss, np.minimum(width, height), columns[CROP_SUBJECT])
+    return np.where(has_enough, np.minimum(loss, MAX_LOSS), loss)
 
 
 def delivered_rate(rate_fps: Any, true_fps: Any) -> Any:

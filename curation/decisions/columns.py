@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.clips.correction import MANUAL_CROP
-from curation.clips.delivery import crop_loss, delivered_rate, even_span
+from curation.clips.delivery import BOX_COLUMNS, crop_loss, delivered_rate, even_span, judged_loss
 from curation.clips.mask import MASK
 from curation.dataset import schema
 from curation.decisions import masking
@@ -92,6 +92,10 @@ def _automatic_loss(crop_area: np.ndarray, picture_area: np.ndarray, manual_left
     return np.where(np.isnan(manual_left), crop_loss(crop_area, picture_area), 0)
 
 
+def _judged_loss(manual_left: np.ndarray, *box: np.ndarray) -> np.ndarray:
+    return np.where(np.isnan(manual_left), judged_loss(dict(zip(BOX_COLUMNS, box, strict=True))), 0)
+
+
 def _trimmed(whole: np.ndarray, start: np.ndarray, end: np.ndarray) -> np.ndarray:
     return np.where(np.isnan(start), whole, end - start)
 
@@ -163,6 +167,9 @@ CROPPED = (
            inputs=("duration_s", "clean_start_s", "clean_end_s"), formula=_trimmed),
     Column("frames.cropped", "number", "", "frames in the clean range",
            inputs=("frames", "clean_start_frame", "clean_end_frame"), formula=_trimmed),
+    Column("crop_loss.cropped", "number", "fraction",
+           "crop_loss, but at most 0.4 if the crop leaves a large image with the whole subject", "low",
+           inputs=("manual_left", *BOX_COLUMNS), formula=_judged_loss),
     _in_clean_range("continuity"),
     _in_clean_range("black"),
 )  # fmt: skip

@@ -121,7 +121,7 @@ def masked_clips(scores: Scores, bounds: Sequence[Bound]) -> Masked | None:
         return None
 
     def find() -> Masked:
-        columns = ["crop_loss", "overlay_left", MANUAL_CROP[0], "mask_area", "mask_on_face"]
+        columns = ["crop_loss.cropped", "overlay_left", MANUAL_CROP[0], "mask_area", "mask_on_face"]
         scores.read(columns)
         where = partial(clips_where, scores, step="finding clips to mask", columns=columns)
         clips = where(_is_masked, limit, float(area))
@@ -135,7 +135,7 @@ def _values(part: PartScores, name: str) -> np.ndarray:
 
 
 def _is_over(part: PartScores, limit: float) -> np.ndarray:
-    return np.asarray(_values(part, "crop_loss") > np.float32(limit))
+    return np.asarray(_values(part, "crop_loss.cropped") > np.float32(limit))
 
 
 def _is_masked(part: PartScores, limit: float, max_area: float) -> np.ndarray:

@@ -95,6 +95,12 @@ class ClipFrames(Mapping[str, Any]):
         in_both = found.within(of_job)
         return in_both if in_both.area else of_job
 
+    @property
+    def picture_px(self) -> tuple[float, float]:
+        """The width and height of `picture` in pixels of the video."""
+        _, height, width = self.sampled.shape
+        return self.picture.width / width * self.row["width"], self.picture.height / height * self.row["height"]
+
     @cached_property
     def time_flaws(self) -> TimeFlaws:
         """The replayed and flickering frames of `run`."""

@@ -41,7 +41,8 @@ class CloseUp:
         whole = Box(0, 0, *self._size)
         all_frames = AllFrames(self.seen.inside_bars(self.seen.run), self._decode)
         known = [each._replace(box=self._in_close_up(each.box)) for each in known]
-        found = search.search(self._decode(timeline.numbers), whole, self._layout(whole), timeline, all_frames, known)
+        frames = self._decode(timeline.numbers)
+        found = search.search(frames, whole, self._layout(whole), timeline, all_frames, known, self.seen.picture_px)
         return replace(
             found,
             overlays=[self._in_frame(box) for box in found.overlays],

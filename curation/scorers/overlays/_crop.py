@@ -8,46 +8,77 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.clips.delivery import MAX_LOSS, is_ample
 from curation.scorers.overlays._face_network import Face
-from curation.scorers.overlays._repair import ENOUGH
 from curation.scorers.overlays.bars import Box
 
+ENOUGH = 1 - MAX_LOSS
+"""The fraction of the image that is enough for any crop."""
 CERTAIN_FACE = 0.85
 _MAIN_FACE = 1 / 3  # of the largest one's area
 _MINOR_FACE = 0.84  # the most that another face counts as
 _KEPT_OF_FACE = 0.92  # of its box
 _FACE_RISK = 0.5  # a crop through a possible face loses this fraction of its worth, times the face's probability
 _KEPT_OF_SUBJECT = 0.9  # its worth over its area; with less, the subject is in what the crop removes
+_SUBJECT_AREA = 0.25  # the subject is what this most valuable fraction of the image is worth more than the rest
+_ROUNDING = 0.99  # the delivered rectangle is rounded inward
 
 
-def best_rectangle(picture: Box, overlays: Sequence[Box], faces: Sequence[Face], subject: NDArray[np.float32]) -> Box:
-    """Empty if every rectangle without the overlays cuts a certain face or loses the subject.
+class Cropper:
+    """Chooses and judges the rectangles of one clip.
 
-    `subject`: see `subject_weights`.
+    Args:
+        picture: the image inside the bars.
+        subject: what each of its pixels is worth; see `subject_weights`.
+        size_px: its width and height in the video. Without it, no crop beyond the usual limit leaves enough.
     """
-    sums: NDArray[np.float64] = cv2.integral(subject)
 
-    def worth(box: Box) -> float:
-        left, top, right, bottom = box.moved(-picture.left, -picture.top)
+    def __init__(
+        self, picture: Box, faces: Sequence[Face], subject: NDArray[np.float32], size_px: Sequence[float] = (0, 0)
+    ) -> None:
+        self._picture, self._size_px = picture, size_px
+        self._worth: NDArray[np.float64] = cv2.integral(subject)
+        core = np.maximum(subject - np.quantile(subject[::4, ::4], 1 - _SUBJECT_AREA), np.float32(1e-6))
+        self._core: NDArray[np.float64] = cv2.integral(core.astype(np.float32))
+        # A face in the background is no reason to drop a clip, but a crop still avoids it.
+        main = main_faces(faces)
+        self._faces = [Face(face, p if face in main else min(p, _MINOR_FACE)) for face, p in faces]
+
+    def best_rectangle(self, overlays: Sequence[Box]) -> Box:
+        """Return the best rectangle without these boxes. It is empty if each cuts a main face or loses the subject."""
+        allowed = filter(self._is_harmless, free_rectangles(self._picture, overlays))
+        left, top, _, _ = self._picture
+        return max(allowed, key=self._rank, default=Box(left, top, left, top))
+
+    def leaves_enough(self, box: Box) -> bool:
+        """Return whether `crop: auto` accepts a crop: it keeps most of the image, or a large part with the subject."""
+        picture = self._picture
+        if box.area >= ENOUGH * picture.area:
+            return True
+        sides_px = np.multiply(self._size_px, (box.width / picture.width, box.height / picture.height))
+        return bool(is_ample(1 - box.area / picture.area, _ROUNDING * sides_px.min(), self.subject_in(box)))
+
+    def subject_in(self, box: Box) -> float:
+        """Return the fraction of the subject that lies in a box."""
+        return round(self._fraction(self._core, box), 3)
+
+    def _rank(self, box: Box) -> tuple[bool, float]:
+        spared = math.prod(1 - _FACE_RISK * p for p in self._cut_faces(box))
+        return self.leaves_enough(box), self._fraction(self._worth, box) * spared
+
+    def _is_harmless(self, box: Box) -> bool:
+        if max(self._cut_faces(box), default=0) >= CERTAIN_FACE:
+            return False
+        return self._fraction(self._worth, box) >= _KEPT_OF_SUBJECT * box.area / self._picture.area
+
+    def _cut_faces(self, box: Box) -> list[float]:
+        """Return the probabilities of the faces that a crop cuts."""
+        picture = self._picture
+        return [p for face, p in self._faces if face.within(box).area < _KEPT_OF_FACE * face.within(picture).area]
+
+    def _fraction(self, sums: NDArray[np.float64], box: Box) -> float:
+        left, top, right, bottom = box.moved(-self._picture.left, -self._picture.top)
         return float((sums[bottom, right] - sums[top, right] - sums[bottom, left] + sums[top, left]) / sums[-1, -1])
-
-    # A face in the background is no reason to drop a clip, but a crop still avoids it.
-    main = main_faces(faces)
-    faces = [Face(face, p if face in main else min(p, _MINOR_FACE)) for face, p in faces]
-
-    def cut_faces(box: Box) -> list[float]:
-        return [p for face, p in faces if face.within(box).area < _KEPT_OF_FACE * face.within(picture).area]
-
-    def rank(box: Box) -> tuple[bool, float]:
-        return box.area >= ENOUGH * picture.area, worth(box) * math.prod(1 - _FACE_RISK * p for p in cut_faces(box))
-
-    def is_harmless(box: Box) -> bool:
-        return (
-            max(cut_faces(box), default=0) < CERTAIN_FACE and worth(box) >= _KEPT_OF_SUBJECT * box.area / picture.area
-        )
-
-    allowed = filter(is_harmless, free_rectangles(picture, overlays))
-    return max(allowed, key=rank, default=Box(picture.left, picture.top, picture.left, picture.top))
 
 
 def main_faces(faces: Sequence[Face]) -> list[Box]:

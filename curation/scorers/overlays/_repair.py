@@ -2,20 +2,18 @@
 
 import functools
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.clips.delivery import MAX_LOSS
 from curation.clips.mask import MASKED_FROM
 from curation.scorers.flaws.ranges import Flaw, runs_of
+from curation.scorers.overlays._crop import Cropper
 from curation.scorers.overlays.bars import Box
 
 # A repair aims at what the preset `clean` keeps; a test holds the two together.
-ENOUGH = 1 - MAX_LOSS
-"""The fraction of the image that a crop must keep."""
 LIKELY = MASKED_FROM
 """The probability from which an overlay must go."""
 POSSIBLE_CUT = 0.3
@@ -99,26 +97,21 @@ class Repair(NamedTuple):
         return max((each.probability for each in left), default=0.0)
 
 
-def best_repair(
-    picture: Box, overlays: Sequence[Overlay], timeline: Timeline, crop: Callable[[tuple[Box, ...]], Box]
-) -> Repair:
+def best_repair(picture: Box, overlays: Sequence[Overlay], timeline: Timeline, cropper: Cropper) -> Repair:
     """Return the clean repair that is worth most, or if none is clean, the crop of the whole clip.
 
     A repair is worth its pixels times seconds, less the expected harm of a possible overlay that it leaves.
-
-    Args:
-        crop: gives the best rectangle without these boxes.
     """
     possible = [each for each in overlays if each.probability >= POSSIBLE]
     likely = [each for each in possible if each.probability >= LIKELY]
-    crop = functools.cache(crop)
+    crop = functools.cache(cropper.best_rectangle)
 
     def repair_of(frames: range, least: float) -> Repair:
         boxes = tuple(each.box for each in possible if each.probability >= least and each.shows_in(frames))
         return Repair(crop(boxes) if boxes else picture, frames)
 
     def is_clean(repair: Repair) -> bool:
-        return repair.rectangle.area >= ENOUGH * picture.area and repair.left_of(possible) < LIKELY
+        return cropper.leaves_enough(repair.rectangle) and repair.left_of(possible) < LIKELY
 
     def worth(repair: Repair) -> float:
         return repair.rectangle.area * timeline.duration_s(repair.frames) * (1 - _HARM * repair.left_of(possible))

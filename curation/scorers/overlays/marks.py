@@ -14,8 +14,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.clips.clean_range import CleanRange, clean_range, range_columns
+from curation.clips.delivery import CROP_SUBJECT
 from curation.clips.mask import OVERLAY_BOXES
-from curation.scorers.overlays._crop import best_rectangle
+from curation.scorers.overlays._crop import Cropper
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._repair import CERTAIN, Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import subject_motion, weights_of
@@ -86,7 +87,10 @@ def repair_columns(row: Row, subjects: Sequence[Subject], may_grow: bool) -> dic
     faces = faces_of_scene([Face(in_image(face[:4]), face[4]) for face in _faces(row, subjects)], lasting)
     motion = np.mean([each.motion for each in subjects], axis=0) if subjects else np.zeros((1, 1))
     weights = weights_of(cv2.resize(motion, covered.shape) * ~covered, _IMAGE)
-    repair = best_repair(_IMAGE, overlays, timeline, lambda boxes: best_rectangle(_IMAGE, boxes, faces, weights))
+    # This runs whenever the dataset is read, and a clip of a release without the column must keep its verdict.
+    has_subject = row.get(CROP_SUBJECT) is not None
+    cropper = Cropper(_IMAGE, faces, weights, size[:2] * (row["width"], row["height"]) if has_subject else (0, 0))
+    repair = best_repair(_IMAGE, overlays, timeline, cropper)
 
     # A bar may end inside the next pixel.
     safe = Box(*np.where(image == (0, 0, 1, 1), _IMAGE, _IMAGE.grown(-1, -1)).tolist())
@@ -94,6 +98,8 @@ def repair_columns(row: Row, subjects: Sequence[Subject], may_grow: bool) -> dic
     sides = corner + np.array(rectangle) / _SIDE * size
     columns: dict[str, Any] = {f"clean_{name}": float(side) for name, side in zip(Box._fields, sides, strict=True)}
     columns["crop_area"] = float(rectangle.area / _IMAGE.area * size[0] * size[1])
+    if has_subject:
+        columns[CROP_SUBJECT] = cropper.subject_in(repair.rectangle)
     columns |= {"overlay_area": float(covered.mean()), "overlay_left": repair.left_of(overlays)}
     return columns | _range_columns(row, timeline, repair.frames)
 

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.scorers.flaws.ranges import Flaw
-from curation.scorers.overlays._crop import best_rectangle, main_faces
+from curation.scorers.overlays._crop import Cropper, main_faces
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._finders import MATCHED, SUSPECTED_INSET, View, find_overlays, with_flawed_frames
 from curation.scorers.overlays._insets import has_straight_outline
@@ -37,7 +37,7 @@ _LARGEST_AGAIN = 0.8  # of the crop; a larger region in it is the scene, taken f
 _LARGEST_FIXED = 0.15  # of the image; a larger region has joined the titles of several shots
 _PURE_BLACK = 20  # gray levels; twice-converted black is 16
 _LARGEST_LOGO, _OFF_CENTRE = 0.5, 0.05  # of the image, and of its width
-_SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop
+_SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop, unless the video is large
 
 
 @dataclass(frozen=True, eq=False)
@@ -71,6 +71,7 @@ class Findings:
         frames: the ones to keep.
         possible: all overlays, also the uncertain ones.
         flawed: the timeline's flaws, and the title cards.
+        subject: the fraction of the subject that lies in the rectangle.
     """
 
     overlays: list[Box]
@@ -81,6 +82,7 @@ class Findings:
     frames: range = range(0)
     possible: Sequence[Overlay] = ()
     flawed: Sequence[Flaw] = ()
+    subject: float = 1.0
 
 
 class _Look(NamedTuple):
@@ -108,6 +110,7 @@ class OverlaySearch:
         timeline: Timeline | None = None,
         clip: AllFrames | None = None,
         known: Sequence[Overlay] = (),
+        size_px: Sequence[float] = (0, 0),
     ) -> Findings:
         """Find a clip's overlays and flawed frames, and choose the rectangle and the frames to keep.
 
@@ -116,6 +119,7 @@ class OverlaySearch:
             timeline: without one, nothing is trimmed.
             clip: gives more frames.
             known: overlays that count as found.
+            size_px: the width and height of `picture` in the video. A large one may lose more to a crop.
         """
         timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
         frames, timeline = searched_frames(frames, timeline, clip)
@@ -124,26 +128,32 @@ class OverlaySearch:
         prediction, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
         run, button = clip.run if clip else None, partial(self._button_in, source)
         view = View(frames, picture, timeline, run, prediction, regions, known, self._read_text, button)
-        return self._repair(view, find_overlays(view), with_flawed_frames(view), shared)
+        return self._repair(view, find_overlays(view), with_flawed_frames(view), shared, size_px)
 
-    def _repair(self, view: View, found: list[Overlay], timeline: Timeline, shared: Edges | None) -> Findings:
+    def _repair(
+        self, view: View, found: list[Overlay], timeline: Timeline, shared: Edges | None, size_px: Sequence[float]
+    ) -> Findings:
         """Choose the rectangle and the frames to keep. A crop is searched again, which may add to `found`."""
         frames, picture = view.frames, view.picture
         may_crop = any(each.probability >= POSSIBLE for each in found)
         faces = self._faces(view, found, may_crop)
-        subject = subject_weights(frames, picture, _certain(found)) if may_crop else np.ones((0, 0), np.float32)
+        subject = np.ones((picture.height, picture.width), np.float32)
+        if may_crop:
+            subject = subject_weights(frames, picture, _certain(found))
+        cropper = Cropper(picture, faces, subject, size_px)
         last_crop = None
         # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
         for _ in range(_CROPS):
-            repair = best_repair(picture, found, timeline, lambda boxes: best_rectangle(picture, boxes, faces, subject))
+            repair = best_repair(picture, found, timeline, cropper)
             kept = np.flatnonzero((timeline.numbers >= repair.frames.start) & (timeline.numbers < repair.frames.stop))
-            is_cropped = _SMALLEST_CHECKED * picture.area <= repair.rectangle.area < picture.area
-            if not is_cropped or len(kept) < 2:
+            crop = repair.rectangle
+            is_wanted = crop.area >= _SMALLEST_CHECKED * picture.area or cropper.leaves_enough(crop)
+            if crop == picture or not is_wanted or len(kept) < 2:
                 break
             numbers = evenly(np.arange(len(kept)), _CHECKED_FRAMES).tolist()
-            prediction, regions = self.look(frames[kept], shared, repair.rectangle, numbers)
-            last_crop = _Look(prediction, repair.rectangle)
-            regions = [each for each in regions if each.box.area < _LARGEST_AGAIN * repair.rectangle.area]
+            prediction, regions = self.look(frames[kept], shared, crop, numbers)
+            last_crop = _Look(prediction, crop)
+            regions = [each for each in regions if each.box.area < _LARGEST_AGAIN * crop.area]
             again = [view.overlay(each.box, each.probability) for each in view.without_scenery(regions, kept[numbers])]
             found += again
             if all(each.probability < LIKELY for each in again):
@@ -157,6 +167,7 @@ class OverlaySearch:
             frames=repair.frames,
             possible=found,
             flawed=timeline.flawed,
+            subject=cropper.subject_in(repair.rectangle),
         )
 
     def look(

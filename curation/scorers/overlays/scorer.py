@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from curation.clips.clean_range import CleanRange, range_columns
 from curation.clips.correction import MANUAL_CROP
+from curation.clips.delivery import CROP_SUBJECT
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words, field
@@ -37,6 +38,7 @@ _RANGE = (
     field("clean_continuity", pa.float32(), "continuity between these frames", "0 to 1"),
     field("clean_black", pa.float32(), "black frames between these frames", "fraction of the frames"),
 )
+_SUBJECT = field(CROP_SUBJECT, pa.float32(), "how much of the subject the clean rectangle keeps", "fraction")
 _OVERLAY = pa.struct(
     [(name, pa.float64()) for name in ("left", "top", "right", "bottom", "start_s", "end_s", "probability")]
 )
@@ -83,7 +85,12 @@ class Overlays(BuiltIn):
             unit="fraction of the frame",
             doc="area that `crop: auto` keeps: without bars and overlays, with the faces",
             better="high",
-            beside=(*_edges("clean", "the clean rectangle"), *_edges("face", "the box around the main faces"), *_RANGE),
+            beside=(
+                *_edges("clean", "the clean rectangle"),
+                *_edges("face", "the box around the main faces"),
+                *_RANGE,
+                _SUBJECT,
+            ),
             words=Words("area after cropping", low="little left after cropping"),
         ),
         Column(
@@ -179,6 +186,7 @@ class Overlays(BuiltIn):
         if found.faces:
             edges = zip(Box._fields, found.faces, (width, height) * 2, strict=True)
             columns |= {f"face_{name}": at / side for name, at, side in edges}
+        columns[CROP_SUBJECT] = found.subject
         columns |= _range_columns(seen, timeline, found)
         columns["overlay_boxes"] = _stored_boxes(found.possible, timeline, (width, height))
         return columns | {"overlay_area": picture.of(covered).mean(), "overlay_left": found.left}
@@ -195,7 +203,9 @@ class Overlays(BuiltIn):
             with suppress(CannotDecode):  # the luma frames still say much
                 return close_up.findings(self._search, timeline, known)
         all_frames = AllFrames(seen.run, seen.decode) if seen.has_whole_run else None
-        return self._search.search(seen.sampled, seen.picture, seen.layout, timeline, all_frames, known)
+        return self._search.search(
+            seen.sampled, seen.picture, seen.layout, timeline, all_frames, known, seen.picture_px
+        )
 
 
 def _timeline(seen: "ClipFrames") -> "Timeline":

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from curation.clips.clean_range import clean_range, range_columns
 from curation.clips.correction import CORRECTION, MANUAL_CROP, PART, WHOLE_FRAME, Correction, Footage
-from curation.clips.delivery import plan_delivery
+from curation.clips.delivery import CROP_SUBJECT, plan_delivery
 from curation.clips.mask import OVERLAY_BOXES
 from curation.dataset.extra_columns import conformed
 from curation.dataset.segment import PRUNED
@@ -296,7 +296,9 @@ def _retimed(parts: list[Row], footage: Footage) -> Row:
         "media_size": sum(each["media_size"] for each in parts) * footage.frames // footage.stored_frames,
     } | dict.fromkeys(("media_offset", "thumbnail_offset", "thumbnail_size"))
     if footage.is_joined:
-        row |= _common_rectangles(_used(parts, footage))
+        used = _used(parts, footage)
+        subjects = [each[CROP_SUBJECT] for each in used]
+        row |= _common_rectangles(used) | {CROP_SUBJECT: None if None in subjects else min(subjects)}
     return row
 
 

@@ -12,7 +12,15 @@ import duckdb
 import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP
-from curation.clips.delivery import AS_STORED, ENCODING_COLUMNS, SOURCE_BITS, Delivery, OutputFormat, plan_delivery
+from curation.clips.delivery import (
+    AS_STORED,
+    CROP_SUBJECT,
+    ENCODING_COLUMNS,
+    SOURCE_BITS,
+    Delivery,
+    OutputFormat,
+    plan_delivery,
+)
 from curation.clips.mask import MASK, MaskBox, mask_data
 from curation.dataset import schema
 from curation.dataset.plain_text import without_controls
@@ -26,7 +34,7 @@ POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thu
 NOT_IN_JSON = (
     *POINTERS,
     *("place", "embedding", "fingerprint", "copy_signature"),
-    *(CORRECTION, *MANUAL_CROP, *ORIGINALS, *ENCODING_COLUMNS),
+    *(CORRECTION, *MANUAL_CROP, *ORIGINALS, *ENCODING_COLUMNS, CROP_SUBJECT),
 )
 RELATIVE = ("near_duplicate", "duplicate_of", "nearest_clip", "nearest_match")
 """Columns that change when other clips are added. In appended shards they are null, or no shard would stay."""

@@ -35,7 +35,7 @@ def counted(monkeypatch: pytest.MonkeyPatch, owner: Any, name: str) -> list[None
     return calls
 
 
-@given(st.integers(17, 999), st.integers(17, 999), st.lists(st.none() | st.floats(0, 1), min_size=10, max_size=10))
+@given(st.integers(17, 999), st.integers(17, 999), st.lists(st.none() | st.floats(0, 1), min_size=11, max_size=11))
 def test_a_box_is_the_whole_frame_or_an_even_one_inside_it(width: int, height: int, values: list[float]) -> None:
     row = ROW | dict(zip(BOX_COLUMNS, [width, height, *values], strict=True))
     delivery = plan_delivery(row, 0.4)

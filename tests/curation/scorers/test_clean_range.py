@@ -5,7 +5,7 @@ import pytest
 
 from curation.decisions import presets
 from curation.scorers.overlays import _repair
-from curation.scorers.overlays._crop import best_rectangle
+from curation.scorers.overlays._crop import Cropper
 from curation.scorers.overlays._fades import dark_ranges
 from curation.scorers.overlays._regions import _shown
 from curation.scorers.overlays._repair import Flaw, Overlay, Timeline, best_repair, trim_reason
@@ -21,10 +21,8 @@ TEN_SECONDS = Timeline(np.arange(0, 100, 5), np.arange(101) / 10, min_s=2)
 
 
 def repair(overlays, *flawed):
-    def crop(boxes):
-        return best_rectangle(FRAME, boxes, [], np.ones((288, 512), np.float32))
-
-    return best_repair(FRAME, [Overlay(*each) for each in overlays], TEN_SECONDS.with_flaws(flawed, "a flaw"), crop)
+    cropper = Cropper(FRAME, [], np.ones((288, 512), np.float32))
+    return best_repair(FRAME, [Overlay(*each) for each in overlays], TEN_SECONDS.with_flaws(flawed, "a flaw"), cropper)
 
 
 @pytest.mark.parametrize(

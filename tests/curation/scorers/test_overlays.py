@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip, Segment
-from curation.scorers.overlays._crop import best_rectangle, free_rectangles
+from curation.scorers.overlays._crop import Cropper, free_rectangles
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import Network
 from curation.scorers.overlays._regions import WEIGHTS, Region
@@ -38,6 +38,10 @@ EVEN = np.ones((288, 512), np.float32)
 @functools.cache
 def _search() -> OverlaySearch:
     return OverlaySearch(Network())
+
+
+def best_rectangle(picture: Box, overlays: list[Box], faces: list[Face], subject: np.ndarray) -> Box:
+    return Cropper(picture, faces, subject).best_rectangle(overlays)
 
 
 def findings(frames: np.ndarray, source: SourceLayout | None = None) -> Findings:
