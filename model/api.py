@@ -7,7 +7,6 @@ import logging
 import math
 import os
 from collections.abc import Generator, Mapping, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +19,8 @@ from model.data.loader import load_batches
 from model.data.sample import TrainingSample
 from model.errors import SamplingError
 from model.families.wan.directory import is_wan, usual_shape
-from model.families.wan.model import GUIDANCE, STEPS, WanModel
+from model.families.wan.sampler import WanSampler
+from model.families.wan.single_file import refuse_single_file
 from model.tasks import ImageToVideo, TextToVideo, VideoModel
 from model.tasks.camera_lora import LoraAdapters
 from model.training.run import run as run_stages
@@ -29,7 +29,7 @@ from model.training.run_file.config_file import ConfigError, load_config, parse_
 from model.training.run_file.data_sources import redirected
 from model.training.stage_data.samples import stage_data
 from model.training.stage_data.stage_shards import held_out_shards
-from model.training.tools.trained_models import trained_model
+from model.training.tools.trained_models import trained_with_loras
 from model.video_io import read_image, write_video
 
 log = logging.getLogger("clipmill.train")
@@ -58,7 +58,7 @@ def sample(
     *,
     image: str | Path | None = None,
     output: str | Path | None = None,
-    lora: str | Path | None = None,
+    lora: str | Path | Sequence[str | Path] | None = None,
     frames: int | None = None,
     size: tuple[int, int] | None = None,
     steps: int | None = None,
@@ -66,45 +66,53 @@ def sample(
     seed: int = 23,
     device: str | torch.device | None = None,
     dtype: torch.dtype = torch.float32,
+    negative_prompt: str | None = None,
+    shift: float | None = None,
+    offload: bool = False,
 ) -> Tensor:
     """Return a video (T, 3, H, W) on [-1, 1], from a prompt or from an image. What is not given is the model's own.
 
     Args:
-        model: a model of SVD or Wan, a run, a stage or a checkpoint.
+        model: a model of SVD or Wan, a run, a stage, a saved step or a checkpoint.
+        image: the first frame. Wan takes a prompt beside it.
+        lora: one, or several, such as those of two experts.
         output: a file to write it to as well.
         size: (width, height).
+        shift: for Wan, of its time steps.
+        offload: keep what is idle of the model on the host.
 
     Raises:
         SamplingError: the model cannot make this video.
         ValueError, ConfigError: the model or the LoRA cannot be read.
     """
-    if (prompt is None) == (image is None):
+    if prompt is None and image is None:
         raise SamplingError("give either a prompt or an image")
+    refuse_single_file(Path(model))
     device = torch.device(device or default_device())
-    with trained_model(Path(model)) as (folder, own_lora):
-        loras = [(str(each), 1.0) for each in (own_lora, lora) if each is not None]
+    given_loras = [lora] if isinstance(lora, str | Path) else lora or []
+    with trained_with_loras(Path(model)) as (folder, own_loras):
+        loras = [*own_loras, *((str(each), 1.0) for each in given_loras)]
         if is_wan(folder):
-            if prompt is None:
-                raise SamplingError(f"{model} is a Wan model, which takes a prompt and no image")
-            usual = usual_shape(folder, loras)
-            width, height = size or (usual.width, usual.height)
-            shape = replace(usual, frames=frames or usual.frames, width=width, height=height)
-            wan, fps = WanModel.load(folder, dtype), usual.fps
-            wan.prepare_for_sampling(device, loras)
-            video = wan.sample(
-                prompt, shape, device=device, text_dtype=dtype, seed=seed, steps=steps or STEPS,
-                guidance=GUIDANCE if guidance is None else guidance,
-            )  # fmt: skip
+            changes = {"steps": steps, "guidance": guidance, "shift": shift}
+            sampler = WanSampler(folder, loras, device, dtype, offload, frames, size, changes)
+            video = sampler(prompt or "", None if image is None else Path(image), seed, negative_prompt)
+            fps = usual_shape(folder, loras).fps
         else:
-            svd = _svd_with_loras(folder, loras, device, dtype)
+            if image is not None and (prompt, negative_prompt) != (None, None):
+                raise SamplingError("give either a prompt or an image; only Wan takes both")
+            if shift is not None:
+                raise SamplingError(f"`shift` is for Wan, and {model} is not a Wan model")
+            svd = _svd_with_loras(folder, loras, device, dtype, offload)
             about, fps = svd.description, svd.description.fps
             width, height = size or (about.width, about.height)
-            options = svd.options(seed=seed, steps=steps or about.steps, guider=about.default_guider(None, guidance))
+            guider = about.default_guider(None, guidance)
+            options = svd.options(seed=seed, steps=steps or about.steps, guider=guider, offload=offload)
             given: dict[str, Any] = {"frames": frames, "fps": fps, "options": options}
             if image is not None:
                 video = ImageToVideo(svd)(read_image(image, (width, height)), **given)[0]
             else:
-                video = TextToVideo(svd)(str(prompt), width=width, height=height, **given)[0]
+                given |= {"width": width, "height": height, "negative_prompt": negative_prompt}
+                video = TextToVideo(svd)(str(prompt), **given)[0]
     if output is not None:
         write_video(video, output, fps=fps)
     return video
@@ -161,9 +169,9 @@ def _config_of(content: Mapping[str, Any], source: str) -> TrainConfig:
 
 
 def _svd_with_loras(
-    folder: Path, loras: Sequence[tuple[str, float]], device: torch.device, dtype: torch.dtype
+    folder: Path, loras: Sequence[tuple[str, float]], device: torch.device, dtype: torch.dtype, offload: bool
 ) -> VideoModel:
-    model = VideoModel.load(folder, device=device, dtype=dtype)
+    model = VideoModel.load(folder, device=device, dtype=dtype, offload=offload)
     adapters = LoraAdapters(model.unet)
     for number, (path, scale) in enumerate(loras):
         adapters.load(path, name=f"lora-{number}", scale=scale)

@@ -43,7 +43,7 @@ CATALOG = "words dataset tables transaction outputs rows decisions queries"
 """The same inside `pipelines.catalog`."""
 TRAINING = (
     "_first_rank _groups run_file output_lock _output stage_data step family checkpoints launch reports stage "
-    "model_card export validation run tools ray_launch"
+    "model_card export validation _captions run tools ray_launch"
 )
 """The same inside `model.training`."""
 OF_NO_MODEL = (

@@ -21,12 +21,13 @@ from model.commands.sample_options import DTYPES, SharedOptions, TaskCommand, sh
 from model.commands.sample_run import RANDOM_WARNING, Run, clear_errors
 from model.commands.sample_wan import WanRun
 from model.commands.work_share import work_share
-from model.families.wan.directory import is_wan
+from model.families.wan.directory import is_wan, published_like
 from model.families.wan.lora import wan_lora_file
+from model.families.wan.single_file import convert_file, is_wan_file, refuse_single_file
 from model.tasks.description import FILE, TASKS, ModelDescription
 from model.tasks.lora_files import write_for_comfyui
 from model.tasks.video_model import VideoModel
-from model.video_io import VideoFileError, check_writable, film_frames, probe_film
+from model.video_io import VideoFileError, check_writable, film_frames, probe_film, read_image
 
 
 class _Group(click.Group):
@@ -55,7 +56,7 @@ def sample() -> None:
 @sample.command("text-to-video", cls=TaskCommand)
 @task_option("--prompt", required=True, help="What the video shows.")
 @task_option("--temporal-prompt", help="What the temporal layers read instead, e.g. a camera motion.")
-@task_option("--negative-prompt", help="Guide away from this text.")
+@option.negative_prompt
 @option.frames
 @shared
 def text_to_video(
@@ -95,10 +96,14 @@ def text_to_video(
 
 @sample.command("image-to-video", cls=TaskCommand)
 @option.first_image
+@task_option("--prompt", help="For Wan: what happens in the video.")
+@option.negative_prompt
 @option.augmentation
 @option.frames
 @shared
-def image_to_video(shared: SharedOptions, image: Path, **given: Any) -> None:
+def image_to_video(
+    shared: SharedOptions, image: Path, prompt: str | None = None, negative_prompt: str | None = None, **given: Any
+) -> None:
     """A video that starts from an image.
 
     \b
@@ -107,6 +112,13 @@ def image_to_video(shared: SharedOptions, image: Path, **given: Any) -> None:
     """
     from model.tasks.image_to_video import ImageToVideo
 
+    if is_wan(shared.model):
+        WanRun(shared, given["frames"], "image-to-video").write_prompt(
+            prompt or "", shared.seed, negative_prompt, image
+        )
+        return
+    if prompt is not None or negative_prompt is not None:
+        raise click.UsageError(f"{shared.model} reads no text; --prompt and --negative-prompt are for Wan")
     run = Run(shared, "image_to_video", given["frames"], inputs=[image])
     task, picture = ImageToVideo(run.model), run.read_image(image)
     run.write(lambda progress: task(picture, **given, fps=run.fps, **run.arguments, progress=progress)[0])
@@ -182,16 +194,21 @@ def interpolation(
 
 @sample.command("many", cls=TaskCommand)
 @click.argument("listed", metavar="LIST", type=LocalPath(path_type=Path, exists=True, dir_okay=False))
+@option.negative_prompt
 @option.augmentation
 @option.frames
 @shared
-def many(shared: SharedOptions, listed: Path, augmentation: float | None, frames: int | None) -> None:
+def many(
+    shared: SharedOptions, listed: Path, augmentation: float | None, frames: int | None,
+    negative_prompt: str | None = None,
+) -> None:  # fmt: skip
     """A video for each row of a list, into the folder --output (default: samples): what `clipmill evaluate` compares.
 
     \b
     The list is a table (.csv .xlsx .jsonl ...):
       name,prompt                    for a text-to-video model
       name,image                     for an image-to-video model; paths from the list's folder
+      name,image,prompt              for Wan from images
     Row k, counted from 0, has the seed --seed + k, or that of its column `seed`.
     \b
       clipmill sample many prompts.csv --model DIR -o samples
@@ -203,12 +220,18 @@ def many(shared: SharedOptions, listed: Path, augmentation: float | None, frames
 
     described = (shared.model / FILE).exists()  # else VideoModel takes it for a published one
     kind = ModelDescription.load(shared.model).task if described else "image_to_video"
+    also = None
     if is_wan(shared.model):
-        kind = "text_to_video"
+        tasks = published_like(shared.model).tasks
+        kind = tasks[0]
+        if "image_to_video" in tasks:
+            also = "image" if kind == "text_to_video" else "prompt"
+    elif negative_prompt is not None and kind != "text_to_video":
+        raise click.UsageError(f"{shared.model} reads no text, so it takes no --negative-prompt")
     if kind not in ("text_to_video", "image_to_video"):
         raise click.UsageError(f"{shared.model}: {kind.replace('_', '-')} models are not sampled from a list")
     column = "prompt" if kind == "text_to_video" else "image"
-    rows = read_list(listed, column=column, seed=shared.seed)
+    rows = read_list(listed, column=column, seed=shared.seed, also=also)
     if kind == "text_to_video" and augmentation is not None:
         raise click.UsageError("--augmentation applies only to image-conditioned models")
     folder = shared.output or Path("samples")
@@ -216,10 +239,14 @@ def many(shared: SharedOptions, listed: Path, augmentation: float | None, frames
     mine = rows[rank::world_size]
     left, failed = [row for row in mine if not (folder / f"{row.name}.mp4").exists()], 0
     if left and is_wan(shared.model):
-        of_wan = WanRun(replace(shared, output=folder / f"{left[0].name}.mp4"), frames)
+        prompts = [row.prompt for row in left]
+        of_wan = WanRun(replace(shared, output=folder / f"{left[0].name}.mp4"), frames, prompts=prompts)
         for row in left:
             of_wan.output = folder / f"{row.name}.mp4"
-            of_wan.write_prompt(str(row.prompt), row.seed)
+            if row.image is None or _can_be_read(row.image):
+                of_wan.write_prompt(row.prompt, row.seed, negative_prompt, row.image)
+            else:
+                failed += 1
     elif left:
         run = Run(replace(shared, output=folder / f"{left[0].name}.mp4"), kind, frames)
         given = {"frames": frames, "fps": run.fps}
@@ -227,21 +254,28 @@ def many(shared: SharedOptions, listed: Path, augmentation: float | None, frames
             run.output, options = folder / f"{row.name}.mp4", replace(run.options, seed=row.seed)
             settled = given | run.arguments | {"options": options}
             if row.image is not None:
-                try:
-                    picture = run.read_image(row.image)
-                except VideoFileError as error:  # costs this row only
-                    click.secho(f"left out: {error}", fg="red", err=True)
+                if not _can_be_read(row.image):
                     failed += 1
                     continue
-                of_image = ImageToVideo(run.model)
+                of_image, picture = ImageToVideo(run.model), run.read_image(row.image)
                 run.write(partial(_start_from, of_image, picture, settled | {"augmentation": augmentation}))
             else:
-                size = {"width": run.size[0], "height": run.size[1]}
-                run.write(partial(_start_from, TextToVideo(run.model), row.prompt, settled | size))
+                of_text = {"width": run.size[0], "height": run.size[1], "negative_prompt": negative_prompt}
+                run.write(partial(_start_from, TextToVideo(run.model), row.prompt, settled | of_text))
     videos, kept = plural(len(left) - failed, "video"), len(mine) - len(left)
     click.echo(f"{folder}: {videos} sampled, {kept} {agreeing(kept, 'were')} there already")
     if failed:
         raise click.ClickException(f"{plural(failed, 'image')} cannot be read")
+
+
+def _can_be_read(image: Path) -> bool:
+    """An image that cannot be read costs only its row."""
+    try:
+        read_image(image)
+    except VideoFileError as error:
+        click.secho(f"left out: {error}", fg="red", err=True)
+        return False
+    return True
 
 
 def _start_from(task: Any, start: Any, settled: dict[str, Any], progress: Any) -> Tensor:
@@ -275,14 +309,23 @@ def init(task: str, directory: Path, tiny: bool, autoencoder: str, frames: int |
 @click.option("--dtype", type=click.Choice(list(DTYPES)), default="float32", show_default=True)
 @click.option("--allow-pickle", is_flag=True, help="Also read .ckpt and .bin weights, which can run code.")
 @click.option("--lora", is_flag=True, help="SOURCE is a LoRA: write it as ComfyUI reads it.")
-def convert(source: Path, target: Path, dtype: str, allow_pickle: bool, lora: bool) -> None:
+@click.option("--base", type=option._ModelPath(path_type=Path), help="For Wan's transformer as one file: its model.")
+def convert(source: Path, target: Path, dtype: str, allow_pickle: bool, lora: bool, base: Path | None = None) -> None:
     """Write a model in another layout: a directory, or a generative-models file where TARGET ends in .safetensors.
 
     \b
       clipmill sample convert svd_xt.safetensors svd-xt
       clipmill sample convert svd-xt svd_xt.safetensors
       clipmill sample convert --lora run/03-camera-horizontal/lora horizontal.safetensors
+      clipmill sample convert wan_merge.safetensors mine --base Wan2.1-T2V-14B --dtype bfloat16
     """
+    if base is not None:
+        if not is_wan_file(source):
+            raise click.UsageError(f"--base is for Wan's transformer as one file, and {source} is not one")
+        convert_file(source, base, target, DTYPES[dtype])
+        click.echo(f"{target}: written")
+        return
+    refuse_single_file(source)
     if is_wan(source):
         raise click.UsageError(f"{source} is a Wan model, and only SVD's are converted; diffusers reads it as it is")
     if lora and (file := wan_lora_file(source)):

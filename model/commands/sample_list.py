@@ -26,11 +26,12 @@ class Wanted:
     seed: int
 
 
-def read_list(path: Path, *, column: str, seed: int) -> list[Wanted]:
+def read_list(path: Path, *, column: str, seed: int, also: str | None = None) -> list[Wanted]:
     """The rows of a list with the columns `name`, `column` (`prompt` or `image`) and, where it has one, `seed`.
 
     Args:
         seed: of the first row, where there is no column for it; the next row has the next one.
+        also: the other of the two columns, if the model takes that too.
 
     Raises:
         click.UsageError: not such a list (`curation.dataset.lists`), a name twice or that can be no file name, an image
@@ -43,7 +44,7 @@ def read_list(path: Path, *, column: str, seed: int) -> list[Wanted]:
     found: dict[str, Wanted] = {}
     try:
         with open(path, "rb") as file:
-            tables = read_rows(file, str(path), ["name", column], optional=["seed"])
+            tables = read_rows(file, str(path), ["name", column], optional=["seed", *filter(None, [also])])
             rows = [row for table in tables for row in table.to_pylist()]
     except OSError as error:
         raise click.UsageError(f"{path}: {error.strerror}") from error
@@ -59,13 +60,14 @@ def read_list(path: Path, *, column: str, seed: int) -> list[Wanted]:
             raise wrong(line, f"the name {name} is too long for a file")
         if name in found:
             raise wrong(line, f"the name {name} is there already")
-        image = Path(on_disk(str(path.parent / Path(content).expanduser()))) if column == "image" else None
+        cells = {column: content} | ({also: row[also] or ""} if also else {})
+        image = Path(on_disk(str(path.parent / Path(cells["image"]).expanduser()))) if cells.get("image") else None
         if not content or (image is not None and not image.is_file()):
             raise wrong(line, f"no {column}" if not content else f"{image}: no such file")
         given = row["seed"]
         if given and not re.fullmatch(r"\d{1,18}", given):
             raise wrong(line, f"the seed {given!r} is not an integer")
-        found[name] = Wanted(name, "" if image else content, image, int(given) if given else seed + number)
+        found[name] = Wanted(name, cells.get("prompt", ""), image, int(given) if given else seed + number)
     if not found:
         raise click.UsageError(f"{path}: holds no rows")
     return list(found.values())

@@ -16,6 +16,7 @@ import torch
 from curation import gpu as _gpu
 from curation.fetch.path_option import LocalPath
 from model._device import UnusableGpu
+from model.families.wan.single_file import refuse_single_file
 from model.tasks._published import how_to_download
 from model.tasks.description import GUIDERS
 
@@ -48,6 +49,8 @@ class SharedOptions:
     offload: bool
     preview: bool
     contact_sheet: bool
+    shift: float | None = None
+    low_noise_guidance: float | None = None
 
 
 class Size(click.ParamType):
@@ -168,6 +171,7 @@ frames = _option(
     type=click.IntRange(2),
     help="Frames of the video; other numbers than the model was trained for look worse. [the model's]",
 )
+negative_prompt = _option("The task", "--negative-prompt", help="Guide away from this text. [for Wan, its own]")
 augmentation = _option(
     "The task",
     "--augmentation",
@@ -189,7 +193,7 @@ _SHARED = [
         "--model",
         type=_ModelPath(path_type=Path),
         required=True,
-        help="Model directory, a generative-models file like svd.safetensors, or a run, a stage or a checkpoint.",
+        help="Model directory, a generative-models file like svd.safetensors, or a run, a stage or a saved step.",
     ),
     _option(
         "Model and result",
@@ -230,6 +234,18 @@ _SHARED = [
         "--guidance",
         type=Finite(),
         help="How closely to follow the condition; the largest over the frames. [the model's]",
+    ),
+    _option(
+        "Sampling",
+        "--low-noise-guidance",
+        type=Finite(),
+        help="The same for the second expert of Wan 2.2 A14B. [--guidance, or the model's]",
+    ),
+    _option(
+        "Sampling",
+        "--shift",
+        type=Finite(0, min_open=True),
+        help="For Wan: more spends more of the steps at high noise. [the model's]",
     ),
     _option("Sampling", "--min-guidance", type=Finite(), help="The same for the first frame. [the model's]"),
     _option(
@@ -314,17 +330,18 @@ def shared(function: Callable[..., None]) -> Callable[..., None]:
 
 @contextmanager
 def _with_trained_model(given: SharedOptions) -> Iterator[SharedOptions]:
-    """Provide the options with a model and its LoRA in place of a run or a checkpoint."""
+    """Provide the options with a model and its LoRAs in place of a run or a checkpoint."""
+    refuse_single_file(given.model)
     folder = given.model.absolute()
     if not any((each / "config.yaml").is_file() for each in (folder, *folder.parents[:3])):  # spares the imports
         yield given
         return
     from model.training.launch.failures import OWN_ERRORS
-    from model.training.tools.trained_models import trained_model
+    from model.training.tools.trained_models import trained_with_loras
 
     with ExitStack() as stack:
         try:
-            model, lora = stack.enter_context(trained_model(given.model))
+            model, loras = stack.enter_context(trained_with_loras(given.model))
         except OWN_ERRORS as error:
             raise click.ClickException(str(error)) from error
-        yield replace(given, model=model, lora=given.lora if lora is None else ((str(lora), 1.0), *given.lora))
+        yield replace(given, model=model, lora=(*loras, *given.lora))

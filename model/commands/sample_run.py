@@ -105,12 +105,14 @@ class Run(Writer):
         self.shared = shared
         self.output = shared.output or Path(f"{task.replace('_', '-')}.mp4")
         format_of(self.output)
-        if self.output.exists() and any(self.output.samefile(path) for path in inputs):
-            raise click.UsageError(f"{self.output} is read: it would be replaced by the result; give another --output")
+        refuse_to_replace(self.output, inputs)
         if is_wan(shared.model):
             raise click.UsageError(
-                f"{shared.model} is a Wan model, which is sampled by `clipmill sample text-to-video`"
+                f"{shared.model} is a Wan model, which `clipmill sample text-to-video` or `image-to-video` samples"
             )
+        for flag, value in {"--shift": shared.shift, "--low-noise-guidance": shared.low_noise_guidance}.items():
+            if value is not None:
+                raise click.UsageError(f"{flag} is for Wan, and {shared.model} is not a Wan model")
         device = shared.device or default_device()
         self.model = VideoModel.load(
             shared.model,
@@ -209,6 +211,12 @@ class Run(Writer):
         if shared.steps:
             changes["steps"] = shared.steps
         return self.model.options(**changes)
+
+
+def refuse_to_replace(output: Path, inputs: Sequence[Path]) -> None:
+    """Raise click.UsageError if the output is one of the files that are read."""
+    if output.exists() and any(output.samefile(path) for path in inputs):
+        raise click.UsageError(f"{output} is read: it would be replaced by the result; give another --output")
 
 
 @contextmanager

@@ -1,5 +1,6 @@
 """One run of `clipmill sample` with a model of Wan."""
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -9,47 +10,63 @@ from torch import Tensor
 
 from model._device import default_device
 from model.commands.sample_options import DTYPES, SharedOptions
-from model.commands.sample_run import Writer
-from model.families.wan.directory import ClipShape, check_covered, usual_shape
-from model.families.wan.model import GUIDANCE, STEPS, WanModel
+from model.commands.sample_run import Writer, refuse_to_replace
+from model.families.wan.directory import usual_shape
+from model.families.wan.sampler import WanSampler
 from model.tasks.sampling import Progress
 from model.video_io import check_writable, format_of
 
 _OF_SVD = (
     "temporal_prompt", "augmentation", "sampler", "min_guidance", "guider", "motion_bucket", "motion_score", "preview",
-    "decode_chunk", "offload", "two_pass", "allow_pickle",
+    "decode_chunk", "two_pass", "allow_pickle",
 )  # fmt: skip
 
 
 class WanRun(Writer):
-    """Whatever can be refused without the model is refused before it is loaded."""
+    """Whatever can be refused without the model is refused before it is loaded.
 
-    def __init__(self, shared: SharedOptions, frames: int | None) -> None:
+    Args:
+        prompts: those of all videos, if there are several.
+    """
+
+    def __init__(
+        self, shared: SharedOptions, frames: int | None, task: str = "text-to-video", prompts: Sequence[str] = ()
+    ) -> None:
         context = click.get_current_context()
         for name in _OF_SVD:
             if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
                 raise click.UsageError(f"--{name.replace('_', '-')} is for SVD, and {shared.model} is a Wan model")
-        check_covered(shared.model)
-        usual = usual_shape(shared.model, shared.lora)
-        self.shared, self.output = shared, shared.output or Path("text-to-video.mp4")
-        self.size, self.fps = shared.size or (usual.width, usual.height), shared.fps or usual.fps
-        self.steps = shared.steps or STEPS
-        self._shape = ClipShape(frames or usual.frames, self.size[1], self.size[0], self.fps)
+        changes = {name: getattr(shared, name) for name in ("steps", "guidance", "low_noise_guidance", "shift")}
+        device = torch.device(shared.device or default_device())
+        self._sampler = WanSampler(
+            shared.model,
+            shared.lora,
+            device,
+            DTYPES[shared.dtype],
+            shared.offload,
+            frames,
+            shared.size,
+            changes,
+            prompts,
+        )
+        self.shared, self.output = shared, shared.output or Path(f"{task}.mp4")
+        self.steps = self._sampler.settings.steps
+        self.fps = shared.fps or usual_shape(shared.model, shared.lora).fps
         format_of(self.output)
-        check_writable(self.output, self._shape.frames, self.size)
-        self._device = torch.device(shared.device or default_device())
-        self._model = WanModel.load(shared.model, DTYPES[shared.dtype])
-        self._model.prepare_for_sampling(self._device, shared.lora)
 
-    def write_prompt(self, prompt: str, seed: int, negative_prompt: str | None = None) -> None:
+    def write_prompt(
+        self, prompt: str, seed: int, negative_prompt: str | None = None, image: Path | None = None
+    ) -> None:
         """Sample one video, and write it to `output`."""
-        guidance = GUIDANCE if self.shared.guidance is None else self.shared.guidance
+        shape = self._sampler.shape_for(image)
+        self.size = (shape.width, shape.height)
+        refuse_to_replace(self.output, [] if image is None else [image])
+        check_writable(self.output, shape.frames, self.size)
 
         def frames(progress: Progress) -> Tensor:
-            return self._model.sample(
-                prompt, self._shape, device=self._device, text_dtype=DTYPES[self.shared.dtype], seed=seed,
-                negative_prompt=negative_prompt or "", steps=self.steps, guidance=guidance,
-                on_step=lambda step, latents: progress(step, self.steps, latents),
-            )  # fmt: skip
+            def on_step(step: int, latents: Tensor) -> None:
+                progress(step, self.steps, latents)
+
+            return self._sampler(prompt, image, seed, negative_prompt, on_step)
 
         self.write(frames)

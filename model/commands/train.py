@@ -184,6 +184,19 @@ def template_command(presets: tuple[str, ...], tiny: bool) -> None:
 @click.option("--photos", metavar="FOLDER", multiple=True, help="With --from: also train on these captioned photos.")
 @click.option("--trigger-word", "--trigger", default="", metavar="WORD", help="With --from: goes before every caption.")
 @click.option("--trigger-alone", is_flag=True, help="With --trigger-word: it is the only caption.")
+@click.option(
+    "--task", type=click.Choice(["text-to-video", "image-to-video"]), help="With --from: for a model that does both."
+)
+@click.option("--prompt", "prompts", multiple=True, help="With --from: make validation videos of this prompt.")
+@click.option(
+    "--image", "first_frames", metavar="FILE", multiple=True, help="With --from: make validation videos of this image."
+)
+@click.option(
+    "--lora", metavar="PATH", multiple=True, help="With --from: start from this LoRA, or one for each expert."
+)
+@click.option(
+    "--expert", type=click.Choice(["high-noise", "low-noise"]), help="With --from: train only this one of two experts."
+)
 def recipe_command(
     dataset: str,
     tiny: bool,
@@ -196,12 +209,17 @@ def recipe_command(
     photos: tuple[str, ...] = (),
     trigger_word: str = "",
     trigger_alone: bool = False,
+    task: str | None = None,
+    prompts: tuple[str, ...] = (),
+    first_frames: tuple[str, ...] = (),
+    lora: tuple[str, ...] = (),
+    expert: str | None = None,
 ) -> None:
     """Print a configuration of the paper's three stages for DATASET, each with the clips of its own decision.
 
     A decision without shards of its own is read from those of an earlier stage.
 
-    With --from, it has one stage instead, which fine-tunes Wan or SVD on the decision --finetune (default: the job's).
+    With --from, it fine-tunes Wan or SVD on the decision --finetune (default: the job's), in one stage for each expert.
     DATASET may then be a folder of photos with .txt captions. The exit code is 1 if the stage has no samples yet.
 
     Frames and sizes are fitted to the clips. What was fitted, what each stage loses, and the commands that make any
@@ -209,7 +227,9 @@ def recipe_command(
     """
     if start and (tiny or mini or images or videos):
         raise click.UsageError("--from writes one stage, so it takes none of --tiny, --mini, --images and --videos")
-    for flag, value in {"--all-weights": all_weights, "--photos": photos, "--trigger-word": trigger_word}.items():
+    of_fine_tuning = {"--all-weights": all_weights, "--photos": photos, "--trigger-word": trigger_word, "--task": task}
+    of_fine_tuning |= {"--prompt": prompts, "--image": first_frames, "--lora": lora, "--expert": expert}
+    for flag, value in of_fine_tuning.items():
         if value and not start:
             raise click.UsageError(f"{flag} goes with --from")
     if trigger_alone and not trigger_word:
@@ -222,7 +242,7 @@ def recipe_command(
         if start:
             made = fine_tune(
                 dataset, start, decision=finetune, all_weights=all_weights, photos=photos, trigger_word=trigger_word,
-                trigger_alone=trigger_alone,
+                trigger_alone=trigger_alone, task=task, prompts=prompts, images=first_frames, lora=lora, expert=expert,
             )  # fmt: skip
         else:
             made = recipe(dataset, named, tiny=tiny, mini=mini)

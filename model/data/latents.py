@@ -6,6 +6,7 @@ last frame (noise is added to them in every epoch anew, so they are kept as pixe
 sample is drawn from the posterior again in every epoch. Crop and frames are fixed when the latents are made.
 An autoencoder that also compresses time makes fewer latents than frames; the scalar `frames` then counts the frames.
 A clip with a mask also has `mask` (T, h, w) bool, true for the latents that the loss leaves out.
+A model that encodes its first frame as a video of its own also has those latents, as `condition`.
 """
 
 from __future__ import annotations
@@ -71,8 +72,9 @@ def latent_mask(sample: TrainingSample, latents: Tensor) -> Tensor:
 
 
 def pack_latents(
-    mean: Tensor, logvar: Tensor, ends: Tensor, fps: float, mask: Tensor | None = None, frames: int | None = None
-) -> bytes:
+    mean: Tensor, logvar: Tensor, ends: Tensor, fps: float, mask: Tensor | None = None, frames: int | None = None,
+    condition: Tensor | None = None,
+) -> bytes:  # fmt: skip
     """The bytes of a `.latents` member. mean, logvar (T, C, h, w); ends (2, H, W, 3) uint8; mask (T, h, w) bool.
 
     Args:
@@ -81,6 +83,8 @@ def pack_latents(
     tensors = {"mean": mean.bfloat16(), "logvar": logvar.bfloat16(), "ends": ends, "fps": torch.tensor(float(fps))}
     if frames not in (None, len(mean)):
         tensors["frames"] = torch.tensor(frames)
+    if condition is not None:
+        tensors["condition"] = condition.bfloat16()
     if mask is not None and mask.any():
         tensors["mask"] = mask
     return bytes(save({k: v.contiguous().cpu() for k, v in tensors.items()}))
@@ -109,6 +113,8 @@ def read_latents(data: bytes, sample: TrainingSample, bucket: Bucket) -> Trainin
     sample.mean = mean[: bucket.frames].float().numpy()
     sample.std = (0.5 * logvar[: bucket.frames].float()).exp().numpy()
     sample.ends, sample.fps = ends.numpy(), max(1.0, float(tensors["fps"]))
+    if "condition" in tensors and frames == bucket.frames:
+        sample.condition = tensors["condition"].float().numpy()
     if "mask" in tensors:
         sample.mask = tensors["mask"][: bucket.frames].numpy()
     return sample

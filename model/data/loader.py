@@ -77,7 +77,7 @@ class _Prepared(Dataset[_Shared | DataError]):
         step, place = where
         slot = (step * len(self._turns) + self._turns[place]) % self._slots.count
         stored = self._slots.put(slot, self._preparation.arrays(sample))
-        return _Shared(replace(sample, frames=None, mean=None, std=None, ends=None, mask=None), stored)
+        return _Shared(replace(sample, frames=None, mean=None, std=None, ends=None, mask=None, condition=None), stored)
 
 
 def load_batches(

@@ -34,6 +34,7 @@ class TrainingSample:
     meta: dict[str, Any] = field(default_factory=dict)  # the clip's json
     source_times_s: np.ndarray | None = None  # of each frame in the source video, (T,); not known of latents
     bucket: Bucket | None = None  # the shape in which it was read
+    condition: np.ndarray | None = None  # further latents beside `mean`, see `Family.condition_latents`
 
 
 def signed(frames: Tensor) -> Tensor:

@@ -17,7 +17,7 @@ from model.data.latents import autoencoder_hash
 from model.data.overlap import video_of
 from model.evaluation.errors import EvaluationError
 from model.families.svd.family import Svd
-from model.families.wan.directory import is_wan, usual_shape
+from model.families.wan.directory import boundary_of, is_wan, usual_shape
 from model.families.wan.family import Wan
 from model.families.wan.model import WanModel
 from model.tasks.camera_lora import LoraAdapters
@@ -108,9 +108,11 @@ def _loaded(trained: Trained, device: torch.device) -> tuple[Family, StageConfig
     loras = [] if trained.lora is None else [(str(trained.lora), 1.0)]
     stage = partial(StageConfig, name="held out", uncaptioned="train")
     if is_wan(trained.model):
+        if boundary_of(trained.model) is not None:
+            raise EvaluationError(f"{trained.model} has two experts; each stage of its run logs its own held-out loss")
         wan, shape = WanModel.load(trained.model), usual_shape(trained.model, loras)
         wan.prepare_for_sampling(device, loras)
-        return Wan(wan), stage(task="text_to_video", frames=shape.frames, height=shape.height, width=shape.width)
+        return Wan(wan), stage(task=wan.tasks[0], frames=shape.frames, height=shape.height, width=shape.width)
     svd = VideoModel.load(trained.model, device=device)
     if trained.lora is not None:
         LoraAdapters(svd.unet).load(trained.lora)

@@ -81,6 +81,10 @@ def read_checkpoint(
             surplus.append(key)
         else:
             parts[prefix][key.removeprefix(prefix)] = value
+    if "conv_in.weight" in state:
+        raise CheckpointError(
+            f"{path} is only a UNet. Put it into a copy of its base model, as unet/diffusion_pytorch_model.safetensors"
+        )
     for prefix, found in parts.items():
         if not found:
             raise CheckpointError(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import tempfile
 from contextlib import nullcontext
 from functools import partial
@@ -10,13 +11,14 @@ from pathlib import Path
 
 import torch
 from safetensors import SafetensorError
-from torch import nn
 
+from curation.dataset.storage import Storage
+from curation.runs.steps import saved_steps, step_folder
 from model.data.faults import is_passing
 from model.errors import CheckpointError
 from model.permissions import follow_umask
 from model.training._first_rank import on_first_rank
-from model.training._output import Folder
+from model.training._output import Folder, file_sizes, remove_empty_folders, remove_files
 from model.training.checkpoints.manifest import CheckpointProblem, Manifest, PassingCheckpointProblem, parse_manifest
 from model.training.checkpoints.publish import publish, scratch_for
 from model.training.checkpoints.results import LORA as LORA
@@ -27,6 +29,7 @@ from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
 from model.training.step.ema import whole
 
+log = logging.getLogger("clipmill.train")
 _DATA = "training_data.json"
 
 
@@ -42,14 +45,47 @@ def export_stage(trainer: StageTrainer, destination: Folder) -> Folder:
     averaged = trainer.ema.swapped_in() if trainer.ema is not None else nullcontext()
     with averaged, torch.no_grad():
         weights = {}
-        for name, parameter in trainer.family.network.named_parameters():
-            if _wanted(trainer, parameter):
-                gathered = whole(parameter)
-                if trainer.ranks.first:  # the others only help to gather, which spares their hosts' memory
-                    weights[name] = gathered.to("cpu", copy=True)
+        # After an abandoned step, the network may still show its gathered weights in place of those that are trained.
+        parameters = (
+            trainer.family.network.named_parameters() if trainer.stage.lora is None else trainer.trained.items()
+        )
+        for name, parameter in parameters:
+            gathered = whole(parameter)
+            if trainer.ranks.first:  # the others only help to gather, which spares their hosts' memory
+                weights[name] = gathered.to("cpu", copy=True)
         # The family's extras are copied while writing, and must be the averages too.
         on_first_rank(partial(_write_result, trainer, weights, destination), trainer.ranks.control)
     return destination
+
+
+class SavedSteps:
+    """`saved_steps()` writes the LoRA of the trainer's present step. All ranks call it together."""
+
+    def __init__(self, trainer: StageTrainer) -> None:
+        self._trainer, self._written = trainer, 0
+
+    def __call__(self) -> None:
+        trainer = self._trainer
+        if trainer.stage.lora is None or not trainer.config.saving.keep_loras or trainer.step == self._written:
+            return
+        self._written = trainer.step
+        try:
+            export_stage(trainer, trainer.folder / step_folder(trainer.step))
+            on_first_rank(self._thin_out, trainer.ranks.control)
+        except (CheckpointProblem, OSError) as error:  # a checkpoint of this step gives the same LoRA
+            log.error("the LoRA of step %d was not kept: %s", trainer.step, error)
+
+    def _thin_out(self) -> None:
+        """People often prefer an early step, so the one with the nearest neighbors goes, and not the oldest."""
+        trainer = self._trainer
+        steps = [step for step in saved_steps(Storage(str(trainer.folder))) if step <= trainer.step]
+        while len(steps) > trainer.config.saving.keep_loras:
+            gaps = [after - before for before, after in zip([0, *steps], steps[1:], strict=False)]
+            folder = trainer.folder / step_folder(steps.pop(gaps.index(min(gaps))))
+            last = trainer.family.loaded_first(trainer.stage)
+            remove_files(folder, [last])  # first, so that no half of it counts as a LoRA
+            remove_files(folder, file_sizes(folder))
+            remove_empty_folders(folder)
 
 
 def _write_result(trainer: StageTrainer, weights: dict[str, torch.Tensor], destination: Folder) -> None:
@@ -85,7 +121,3 @@ def _save(trainer: StageTrainer, weights: dict[str, torch.Tensor], folder: Path)
         if earlier := trainer.versions.get(EARLIER_VERSIONS):
             record["earlier_versions"] = earlier
         (folder / _DATA).write_text(json.dumps(record, indent=1) + "\n")
-
-
-def _wanted(trainer: StageTrainer, parameter: nn.Parameter) -> bool:
-    return trainer.stage.lora is None or parameter.requires_grad

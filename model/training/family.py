@@ -12,7 +12,7 @@ from __future__ import annotations
 import importlib
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -24,12 +24,14 @@ from torch import Tensor, nn
 from model.data.buckets import Bucket
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample
-from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
+from model.training.run_file.config import ComputeConfig, Expert, LoraConfig, StageConfig, Task, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.run_file.untrusted import check_family, check_model_files
+from model.training.stage_data.caption_cache import CachedTextEncoder
 from model.training.stage_data.samples import StageData
+from model.training.step.adapters import Adapters
 from model.training.step.costs import StageCosts, WeightCosts, sizes_of
-from model.training.step.encoding import BatchEncoder, PixelEncoder
+from model.training.step.encoding import BatchEncoder, PixelEncoder, SigmaRange
 from model.training.step.sharding import Blocks
 
 _BUILT_IN = {"svd": "model.families.svd.family:Svd", "wan": "model.families.wan.family:Wan"}
@@ -53,6 +55,17 @@ class FineTuning:
     """The rate that the model has learned, unless it is told each clip's."""
     download: tuple[str, ...] = ()
     """For a name on the hub: the options that `hf download` needs."""
+    other_tasks: tuple[Task, ...] = ()
+    """What the model can learn beside the task of `stage`."""
+    experts: tuple[Expert, ...] = ()
+    """If it has several networks, each gets a stage."""
+    saving: dict[str, Any] = field(default_factory=dict)
+    """Keys of the run file's `saving`, with which its makers sample it."""
+
+    @property
+    def tasks(self) -> tuple[Task, ...]:
+        """Return all that the model can learn, the default first."""
+        return (self.stage.task, *self.other_tasks)
 
 
 class Family:
@@ -70,6 +83,12 @@ class Family:
     """Whether frames are skipped or repeated to reach the stage's `fps`. For a model that is not told a clip's rate."""
     autoencoder: Any = None
     """What `train precompute` encodes with (model/data/latents.py). None: the family reads no precomputed latents."""
+    text_encoder: CachedTextEncoder | None = None
+    """Given all of a stage's captions before it trains. None: the family encodes them in its steps, or reads none."""
+    negative_prompt: ClassVar[str] = ""
+    """What validation videos are guided away from by default, for the `text_encoder` to know beforehand."""
+    sigma_range: SigmaRange | None = None
+    """The noise levels that this network is for, if not all. The held-out loss is measured within them."""
 
     def __init__(self, network: nn.Module) -> None:
         self.network = network
@@ -136,6 +155,15 @@ class Family:
         raise ConfigError(f"lora: {type(self).__name__} has no method add_lora; leave the key out to train all weights")
 
     @classmethod
+    def read_lora(cls, path: Path) -> Adapters:
+        """Read a LoRA to start from. `add_lora` must have made peft's adapters. Raises ValueError."""
+        raise ValueError(f"{cls.__name__} has no method read_lora")
+
+    def store_in_fp8(self, compute: torch.dtype) -> None:
+        """Store the frozen weights under the adapters in 8 bits. Their layers convert them to `compute` and back."""
+        raise ConfigError(f"compute.fp8_base: {type(self).__name__} has no method store_in_fp8; leave this key out")
+
+    @classmethod
     def fine_tuning(cls, start: str) -> FineTuning | None:
         """Return the defaults of `train recipe --from`, or None if this folder or hub name is not of the family."""
         return None
@@ -171,6 +199,14 @@ class Family:
 
     def adapt_to(self, data: StageData) -> None:
         """Take from a stage's data what the model must know of it."""
+
+    def reads_captions(self, stage: StageConfig) -> bool:
+        """Return whether the network is told a sample's caption in this stage."""
+        return stage.task == "text_to_video"
+
+    def condition_latents(self, frames: Tensor) -> Tensor | None:
+        """Return what else `train precompute` stores of frames (T, 3, H, W), for a sample's `condition`."""
+        return None
 
     def compile_encoders(self, *, is_wanted: bool) -> None:
         """Compile the frozen networks, or undo that."""
@@ -259,6 +295,36 @@ def starting_point(config: TrainConfig, stage: StageConfig, previous: Any) -> Fa
     """Return the model that a stage of this run begins with. Raises ConfigError."""
     check_model_files(config)
     return family_class(config.model.family).start(config, stage, previous)
+
+
+def starting_lora(family: Family, stage: StageConfig) -> Adapters | None:
+    """Return the LoRA that a stage starts from, if it names one. Raises ConfigError if that does not suit it."""
+    if stage.lora is None or not stage.lora.start:
+        return None
+    at = f"stage {stage.name}: lora.start"
+    try:
+        adapters = family.read_lora(Path(stage.lora.start))
+    except ValueError as error:
+        raise ConfigError(f"{at}: {error}") from error
+    if problem := adapters.why_not_for(family.network):
+        raise ConfigError(f"{at}: {problem}")
+    if adapters.rank > stage.lora.rank:
+        raise ConfigError(f"{at}: {adapters.file} has rank {adapters.rank}; raise lora.rank to that")
+    if stage.expert and adapters.expert not in (stage.expert, None):
+        raise ConfigError(f"{at}: {adapters.file} is for the expert {adapters.expert}, not for {stage.expert}")
+    return adapters
+
+
+def add_adapters(family: Family, stage: StageConfig, *, is_resumed: bool = False) -> None:
+    """Add the stage's LoRA to the network. A resumed stage no longer needs its `lora.start`. Raises ConfigError."""
+    assert stage.lora is not None
+    start = None if is_resumed else starting_lora(family, stage)
+    family.add_lora(stage.lora)
+    if start is not None:
+        try:
+            start.copy_into(family.network, stage.lora)
+        except ValueError as error:
+            raise ConfigError(f"stage {stage.name}: lora.start: {error}") from error
 
 
 def as_family(model: Any) -> Family:

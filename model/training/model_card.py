@@ -27,6 +27,7 @@ def model_card(trainer: StageTrainer) -> str:
         "Shards": ", ".join(_data_names(trainer)),
         "Clips": trainer.data.summary,
         "Samples": f"{plural(stage.frames, 'frame')} of {stage.width}x{stage.height}, at {rates} fps",
+        "Expert": stage.expert and stage.expert.replace("_", " "),
         "Trigger word": stage.trigger_word and f"`{stage.trigger_word}`",
         "Training": f"{plural(trainer.step, 'step')} of {stage.global_batch}, learning rate {stage.learning_rate:g}",
     }
@@ -47,6 +48,8 @@ def _start(trainer: StageTrainer) -> str:
             break
         if earlier.lora is None:
             name += f", then the stage `{earlier.name}`"
+    if trainer.stage.lora is not None and trainer.stage.lora.start:
+        name += f", with the LoRA `{PurePath(trainer.stage.lora.start).name}`"
     return name
 
 

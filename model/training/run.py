@@ -25,17 +25,21 @@ from model.data.faults import is_passing
 from model.data.origins import note_in_datasets, removed_clips
 from model.data.shards import DataError
 from model.data.table import SampleTable
+from model.training._captions import encode_captions
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder, is_there, output_folder, read_file, remove_files, write_file
 from model.training.checkpoints.manifest import (
+    RETUNED,
     Manifest,
+    compare_settings,
     newest_manifest,
 )
 from model.training.checkpoints.results import UNFINISHED, is_finished, keep_model, load_result, origin_settings
-from model.training.export import LORA, MODEL, export_stage
-from model.training.family import Family, as_family, family_class, starting_point
+from model.training.export import LORA, MODEL, SavedSteps, export_stage
+from model.training.family import Family, as_family, family_class, starting_lora, starting_point
 from model.training.launch.attempt import Attempt, launch_id
 from model.training.launch.compiler_faults import why_not_compile
+from model.training.launch.failures import ValidationFailed
 from model.training.launch.history import Position
 from model.training.launch.ranks import Ranks, process_group
 from model.training.launch.rehearsal import rehearse
@@ -55,6 +59,7 @@ from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, St
 from model.training.step.costs import MemoryEstimate
 from model.training.step.hardware import Hardware
 from model.training.step.layout import Footprint, Layout, choose_layout
+from model.training.step.ways_to_fit import ways_to_fit
 from model.training.validation import Validation, clips_to_sample
 
 log = logging.getLogger("clipmill.train")
@@ -189,7 +194,7 @@ def _train_stage(
 ) -> bool:
     """One stage, from its newest checkpoint to its result. `first`: of this process, which looks at the later ones too.
 
-    Nothing of it stays in memory: the next stage needs all there is. Returns False if a removal has interrupted it.
+    Nothing of it stays in memory: the next stage needs all there is. Returns False if it must be opened again.
     """
     stage, folder = config.stages[number - 1], stage_folder(config, number)
     free = _memory_budget(ranks)
@@ -213,10 +218,13 @@ def _train_stage(
     has_result = True
     try:
         validation = Validation(trainer) if config.saving.validate_every else None
-        trainer.run(validation, _held_out_loss(trainer), watch, attempt, on_accepted)
+        trainer.run(validation, _held_out_loss(trainer), watch, attempt, on_accepted, SavedSteps(trainer))
     except ClipsRemoved:
         log.warning("%s: `clipmill remove` has changed its data; reopening it at step %d", stage.name, trainer.step)
         on_first_rank(partial(_delete_removed_captions, config, data), ranks.control)
+        has_result = False
+    except ValidationFailed:  # an error inside a pass may have left FSDP2 with stale weights
+        log.warning("%s: training continues from step %d, with the model loaded anew", stage.name, trainer.step)
         has_result = False
     else:
         export_stage(trainer, _result(config, number))
@@ -286,17 +294,27 @@ def is_done(config: TrainConfig, number: int) -> bool:
         DataError: the shards are not there to be compared.
     """
     stage, folder = config.stages[number - 1], stage_folder(config, number)
-
-    def settings_like(manifest: Manifest | None) -> dict[str, Any]:
-        of_data: dict[str, Any] = {}
-        if manifest is not None:
-            data, held_out = _pinned_data(config, stage)
-            shards = StageShards.open(data, replace(stage, data=None), held_out)
-            of_data = shards.settings_to_compare(manifest.settings, folder)
-        return run_settings(config, stage, of_data) | origin_settings(config, stage, folder)
-
     later = [stage_folder(config, each + 1) for each in range(number, len(config.stages))]
-    return is_finished(stage, folder, later, settings_like, config.model.family)
+    return is_finished(stage, folder, later, partial(_settings_like, config, stage, folder), config.model.family)
+
+
+def _settings_like(
+    config: TrainConfig, stage: StageConfig, folder: Folder, manifest: Manifest | None
+) -> dict[str, Any]:
+    """Return the run file's settings, to be compared with a manifest's. Without one, the data is left out."""
+    of_data: dict[str, Any] = {}
+    if manifest is not None:
+        data, held_out = _pinned_data(config, stage)
+        shards = StageShards.open(data, replace(stage, data=None), held_out)
+        of_data = shards.settings_to_compare(manifest.settings, folder)
+    return run_settings(config, stage, of_data) | origin_settings(config, stage, folder)
+
+
+def _check_resumable(config: TrainConfig, stage: StageConfig, folder: Folder) -> None:
+    """Refuse a checkpoint of another configuration before captions are encoded for it. Raises CheckpointProblem."""
+    if (manifest := newest_manifest(folder / "checkpoints")) is not None:
+        now = _settings_like(config, stage, folder, manifest)
+        compare_settings(manifest, {key: now[key] for key in now.keys() - RETUNED}, folder / "checkpoints")
 
 
 def prepare(
@@ -313,7 +331,7 @@ def prepare(
     below: Footprint | None = None,
     attempt: Attempt | None = None,
 ) -> StageTrainer:
-    """Everything a stage needs, checked before the first step. It writes nothing.
+    """Everything a stage needs, checked before the first step. It writes only the run's encoded captions.
 
     Args:
         previous: what the stage before has left, as `Family.start` takes it.
@@ -353,6 +371,11 @@ def prepare(
         layout = layout.smaller() or layout
     log.log(logging.WARNING if below or shrinks else logging.INFO, "%s: layout: %s", stage.name, layout)
     log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, layout.memory, free / 2**30, ranks.device)
+    if model.text_encoder is not None:
+        attempt.watch.mark("encoding captions")
+        on_first_rank(partial(_check_resumable, config, stage, folder), ranks.control)
+        encode_captions(config, stage, model, data, ranks)
+        torch.cuda.empty_cache()
     trainer = StageTrainer(layout.applied_to(config), stage, folder, model, data, ranks, stop_asked=stop_asked)
     if (instead := rehearse(trainer.passes, layout, ranks, attempt.watch.mark)) is None:
         trainer.layout = layout
@@ -372,9 +395,11 @@ def checked_layout(
     config: TrainConfig, stage: StageConfig, model: Any, hardware: Hardware, buckets: Sequence[Bucket] = ()
 ) -> Layout:
     """Return the stage's layout for the buckets that have samples. Raises ConfigError if not even the smallest fits."""
-    layout = choose_layout(config, as_family(model).costs(stage, buckets), hardware)
+    family = as_family(model)
+    layout = choose_layout(config, family.costs(stage, buckets), hardware)
     if layout.memory.total > hardware.memory:
-        raise ConfigError(too_large(stage, layout.memory, hardware.memory, layout.applied_to(config)))
+        refusal = too_large(stage, layout.memory, hardware.memory, config)
+        raise ConfigError(f"{refusal} {ways_to_fit(layout, family.costs, family.size_multiple)}")
     return layout
 
 
@@ -389,6 +414,7 @@ def _check_later(config: TrainConfig, number: int, model: Family, ranks: Ranks, 
     hardware = _hardware(config, ranks, free)
     for stage in config.stages[number:]:
         check_ranks(config, stage, ranks.world)
+        starting_lora(model, stage)
         buckets = checked_data(config, stage, model).buckets
         checked_layout(config, stage, model, hardware, buckets)  # its network has at most a few more inputs
 
@@ -437,21 +463,8 @@ def memory_of(config: TrainConfig, stage: StageConfig, model: Any, ranks: int) -
 
 
 def too_large(stage: StageConfig, estimate: MemoryEstimate, free: int, config: TrainConfig) -> str:
-    """What to change when a stage does not fit."""
-    advice = []
-    if config.compute.checkpointing != "full":
-        advice.append("compute.checkpointing: full")
-    if config.compute.micro_batch > 1:
-        advice.append("compute.micro_batch: 1")
-    if config.compute.precision == "fp32":
-        advice.append("compute.precision: bf16")
-    if config.compute.replicate > 1:
-        advice.append("compute.replicate: 1")
-    advice += ["more ranks", "a smaller size", "fewer frames", "a LoRA"]
-    return (
-        f"stage {stage.name} cannot fit: about {estimate} per rank, but {free / 2**30:.1f} GiB are available. "
-        f"Try {', '.join(advice)}"
-    )
+    """Say that a stage does not fit."""
+    return f"stage {stage.name} cannot fit: about {estimate} per rank, but {free / 2**30:.1f} GiB are available."
 
 
 def stage_folder(config: TrainConfig, number: int) -> Folder:

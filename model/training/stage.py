@@ -28,15 +28,16 @@ from model.training.checkpoints.checkpoint import (
     Manifest,
     compare_settings,
     losses_by_step,
+    steps_in,
 )
 from model.training.checkpoints.manifest import TIMED
 from model.training.checkpoints.model_files import WEIGHTS
 from model.training.checkpoints.results import origin_settings
 from model.training.checkpoints.schedule import SaveSchedule
-from model.training.family import as_family
+from model.training.family import add_adapters, as_family
 from model.training.launch.attempt import Attempt
 from model.training.launch.compiler_faults import naming_compiler_failures
-from model.training.launch.failures import Interrupted, NonFiniteLoss, TooManyBadUpdates, is_permanent
+from model.training.launch.failures import Interrupted, NonFiniteLoss, TooManyBadUpdates, ValidationFailed, is_permanent
 from model.training.launch.lockstep import ClipsRemoved, Lockstep, StepAbandoned, StepResult
 from model.training.launch.ranks import Ranks
 from model.training.reports.feeding import DataWait
@@ -51,7 +52,9 @@ from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.step.adamw import ExactAdamW, ShardedAdamW
 from model.training.step.bad_updates import BadUpdates, name_suspects, suspect_samples, write_suspects
+from model.training.step.costs import stores_fp8
 from model.training.step.ema import Ema
+from model.training.step.encoding import dtype_of
 from model.training.step.exchange import Exchange
 from model.training.step.gradients import Gradients
 from model.training.step.layout import Layout
@@ -64,6 +67,8 @@ log = logging.getLogger("clipmill.train")
 FINISH_WITHIN_S = 5.0
 """Asked to stop, a step that needs longer than this is dropped, and taken again on resuming: `torchrun` and Slurm kill
 after 30 s by default, and the checkpoint needs most of that."""
+_UNLOGGED = "metrics"
+"""The note of a checkpoint with its step's metrics, whose line in the log had to wait for the validation."""
 
 
 class StageTrainer:
@@ -113,17 +118,23 @@ class StageTrainer:
         self._log: StageLog | None = None  # of the first rank
         self._kept_s = 0.0  # the time of the steps so far, without those that were lost
         self._measured: dict[str, Any] | None = None  # the held-out loss of this step, for its checkpoint
+        self._unlogged: dict[str, float] = {}  # see `_UNLOGGED`
+        self._on_saving: Callable[[], None] = lambda: None
 
     def _choose_trained(self) -> None:
         """Add the adapters, or freeze what the stage does not train."""
         stage, network = self.stage, self.family.network
         if stage.lora is not None:
+            find_steps = partial(steps_in, self.folder / "checkpoints")
+            is_resumed = bool(stage.lora.start and on_first_rank(find_steps, self.ranks.control))
             with torch.random.fork_rng(devices=[]):  # the same fresh adapter on every rank
                 torch.manual_seed(self.config.seed)
-                self.family.add_lora(stage.lora)
+                add_adapters(self.family, stage, is_resumed=is_resumed)
+            if stores_fp8(self.config.compute, stage, self.ranks.world):
+                self.family.store_in_fp8(dtype_of(self.config.compute.precision))
             if self.config.compute.precision == "bf16":  # frozen weights are only ever read in bf16, and not exported
                 for parameter in network.parameters():
-                    if not parameter.requires_grad:
+                    if not parameter.requires_grad and parameter.element_size() > 1:
                         parameter.data = parameter.data.bfloat16()
         else:
             for name, parameter in network.named_parameters():
@@ -168,19 +179,21 @@ class StageTrainer:
         watch: DataWatch | None = None,
         attempt: Attempt | None = None,
         on_accepted: Callable[[int], None] = lambda step: None,
+        on_saving: Callable[[], None] = lambda: None,
     ) -> None:
         """Train from the newest checkpoint, or the beginning, to the last step.
 
         Args:
             on_accepted: called with the step that it resumes from, once no checkpoint can refuse the stage any more.
+            on_saving: called on all ranks at each step that is saved, unless only the elapsed time asks for that.
 
         Raises:
             NonFiniteLoss, TooManyBadUpdates: before the update, without saving weights that may be the cause.
-            Interrupted, ClipsRemoved: after saving. So is any error in reading the data.
+            Interrupted, ClipsRemoved, ValidationFailed: after saving. So is any error in reading the data.
             CheckpointProblem: the last checkpoint could not be written, or several in a row.
         """
         stage = self.stage
-        self._attempt = attempt or self._attempt
+        self._attempt, self._on_saving = attempt or self._attempt, on_saving
         self._lockstep.stalls, self._lockstep.data_watch = self._attempt.watch, watch
         self.resume()
         on_accepted(self.step)
@@ -193,6 +206,8 @@ class StageTrainer:
             if self.ranks.first:
                 self.data.shards.note_clips(self.folder)
                 self._log = opened.enter_context(stage_log(self.config, stage, self.folder, self._attempt, self.step))
+                if self._unlogged and self._log.metrics.last_step_before < self.step:
+                    self._log.values(self.step, self._unlogged)
             opened.push(self._settle_checkpoints)
             feed = opened.enter_context(closing(self._feed()))
             try:
@@ -201,6 +216,8 @@ class StageTrainer:
                 if abandoned.error is not None:
                     self._save_and_raise(abandoned.error)
                 is_stopped = True
+            except ValidationFailed as error:
+                self._save_and_raise(error)
             self._save_now()
         for line in self.data.usage_lines(self.step):
             log.info("%s: %s", stage.name, line)
@@ -223,15 +240,40 @@ class StageTrainer:
                 self._measured = {"loss": loss, "clips": held_out.fingerprint} if math.isfinite(loss) else None
                 is_best, lowest = loss < lowest, min(lowest, loss)
             if validate and saving.validate_every and self.step % saving.validate_every == 0 and not result.stop:
-                values |= validate(self.step)
+                self._save_and_validate(validate, values, result, is_best=is_best)
+                continue
             if self._log is not None:
                 self._log.step(self.step, values, result)
             if result.stop:
                 return True
-            if self.step < stage.steps:
-                is_regular = is_best or self.step % saving.every == 0
-                self._schedule.after_step(is_regular=is_regular, is_due=result.is_save_due)
+            self._save_if_due(result, is_best=is_best)
         return False
+
+    def _save_if_due(self, result: StepResult, *, is_best: bool) -> None:
+        if self.step < self.stage.steps:
+            is_regular = is_best or self.step % self.config.saving.every == 0
+            if is_regular:
+                self._on_saving()
+            self._schedule.after_step(is_regular=is_regular, is_due=result.is_save_due)
+
+    def _save_and_validate(
+        self, validate: Callable[[int], dict[str, float]], values: dict[str, float], result: StepResult, *,
+        is_best: bool,
+    ) -> None:  # fmt: skip
+        """Sampling takes minutes and other memory than a step, so it may end the process. It must cost no step then."""
+        self._unlogged = {name: value for name, value in values.items() if math.isfinite(value)}
+        if self._log is not None:
+            self._log.clips(self.step, result)
+        self._save_if_due(result, is_best=is_best)
+        self._schedule.finish()
+        if self.step == self.stage.steps:
+            self._save_now()
+        self._attempt.watch.mark("validating")
+        try:
+            values |= validate(self.step)
+        finally:
+            if self._log is not None:
+                self._log.values(self.step, values)
 
     def _is_held_out_due(self, *, is_stopping: bool) -> bool:
         """A run that is to stop has time only for its checkpoint. The last step has no other chance."""
@@ -270,7 +312,7 @@ class StageTrainer:
         else:
             buckets.add(result.sigmas.tolist(), result.losses.tolist())
         self._attempt.watch.measured(self._step_kind(), seconds - result.waited_s)
-        self.step, self._measured = self.step + 1, None
+        self.step, self._measured, self._unlogged = self.step + 1, None, {}
         self._kept_s += seconds
         self._attempt.note_step(self.step, self._kept_s)
         if self.step % self.config.saving.log_every == 0:
@@ -412,6 +454,7 @@ class StageTrainer:
         if WEIGHTS in manifest.settings:  # the starting model may have been trained further since
             self._origin[WEIGHTS] = manifest.settings[WEIGHTS]
         self._kept_s = manifest.notes.get("kept_s", 0.0)
+        self._unlogged = manifest.notes.get(_UNLOGGED, {})
         self._bad_updates.restore(manifest.notes)
         self.versions = {key: manifest.settings[key] for key in self.versions if key in manifest.settings}
         if self.ema is not None:
@@ -421,13 +464,14 @@ class StageTrainer:
         if self.step:
             self._attempt.watch.mark("saving")
             self._schedule.save_now()
+            self._on_saving()
 
     def _save_and_raise(self, error: Exception) -> NoReturn:
         """The error is what the user needs to know, also if it spoils the checkpoint."""
         try:
             self._save_now()
         except CheckpointProblem as problem:
-            if isinstance(error, ClipsRemoved):
+            if isinstance(error, ClipsRemoved | ValidationFailed):  # the stage would resume from an earlier step
                 raise
             log.error("%s", problem)
         raise error
@@ -442,6 +486,8 @@ class StageTrainer:
             self._log.flush()
         updates = self.ema.updates if self.ema else 0
         notes = {TIMED: is_timed, "kept_s": self._kept_s} | self._bad_updates.state()
+        if self._unlogged:
+            notes[_UNLOGGED] = self._unlogged
         self.checkpoints.save(self.step, self.state(), self.settings(), updates, self._measured, notes)
 
     def _note_checkpoint(self, step: int) -> None:

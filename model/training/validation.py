@@ -2,7 +2,9 @@
 
 A clip is taken at the size of its aspect-ratio bucket. Every rank samples its own clips with the same number of
 evaluations, so that a sharded network runs on all of them in step. Written as video, one file per clip: left the clip,
-right the sample. A JSON file of the same name has its prompt.
+right the sample. A JSON file of the same name has its prompt. The user's own prompts and images replace the clips.
+
+An error here costs no training: it is reported, and the stage resumes from the same step.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from collections.abc import Iterator
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -23,28 +26,32 @@ import torch.distributed as dist
 from torch import Tensor
 
 from curation.dataset.storage import Storage
+from curation.dataset.trigger_word import with_placeholder_filled
 from curation.moved import former
 from curation.runs.files import SAMPLES
 from curation.runs.videos import delete_files_showing
 from model.data._splits import held_out_folders
+from model.data.buckets import nearest_size
 from model.data.dataset import ClipDataset, Source
 from model.data.origins import removed_clips
 from model.data.sample import TrainingSample, signed
 from model.data.selection import Selection, select
 from model.data.shards import DataError
 from model.data.table import SampleTable
-from model.errors import SamplingError
 from model.training._output import log_folder
-from model.training.output_lock import check_current
+from model.training.launch.failures import ValidationFailed, describe, is_expected, is_from_another_rank
+from model.training.output_lock import Replaced, check_current
 from model.training.reports.held_out import source_of
-from model.training.run_file.config import DataConfig, StageConfig, data_of
+from model.training.run_file.config import DataConfig, SavingConfig, StageConfig, data_of
 from model.training.stage import StageTrainer
 from model.training.stage_data.samples import StageData, wanted_of
 from model.training.step.sharding import evaluating
-from model.video_io import VideoFileError, write_video
+from model.video_io import VideoFileError, read_image, to_bytes, write_video
 
 __getattr__ = former(__name__, "model.families.svd.sampling")
 log = logging.getLogger("clipmill.train")
+_FIRST_ORDINAL = 2**62  # those of training samples are far below
+_OWN_KEY = "prompt"  # in place of a clip's
 
 
 def validation_clips(data: DataConfig, stage: StageConfig, trained: Selection, *, motion: bool = True) -> Selection:
@@ -82,12 +89,45 @@ def read_to_sample(reader: ClipDataset, clips: Selection, count: int, rank: int,
             yield source_of(clips, sample), sample
 
     each = max(1, math.ceil(count / world))
-    # Ordinals of training samples are far below 2**62.
-    samples = [reader.read_first(from_(place), 2**62 + place) for place in range(rank * each, (rank + 1) * each)]
+    places = range(rank * each, (rank + 1) * each)
+    samples = [reader.read_first(from_(place), _FIRST_ORDINAL + place) for place in places]
     for sample in samples:
         if sample.bucket and sample.bucket.image and clips.wanted.frames > 1:  # a photo has no rate for its video
             sample.fps = sum(clips.wanted.rates_fps) / 2
     return samples
+
+
+def own_prompts(saving: SavingConfig, stage: StageConfig) -> list[str]:
+    """Return the user's prompts for a stage. For images without any, that is the trigger word."""
+    prompts = [with_placeholder_filled(prompt, stage.trigger_word) for prompt in saving.validation_prompts]
+    if not prompts and _own_images(saving, stage):
+        return [" ".join(stage.trigger_word.split())]
+    return prompts
+
+
+def own_samples(saving: SavingConfig, stage: StageConfig, data: StageData) -> list[TrainingSample]:
+    """Return the user's prompts and images as samples. Without images, the frames are black. Raises DataError."""
+    prompts, sizes, frames = own_prompts(saving, stage), data.selection.sizes, []
+    for path in _own_images(saving, stage):
+        try:
+            height, width = read_image(path).shape[-2:]
+            height, width = sizes[nearest_size(np.array([width]), np.array([height]), sizes)[0]]
+            frames.append(to_bytes(read_image(path, (width, height))))
+        except VideoFileError as error:
+            raise DataError(f"saving.validation_images: {error}") from error
+    frames = frames or [np.zeros((1, stage.height, stage.width, 3), np.uint8)]
+    samples = []
+    for place in range(max(len(prompts), len(frames)) if prompts else 0):
+        prompt, ends = prompts[place % len(prompts)], frames[place % len(frames)][[0, 0]]
+        fps = sum(stage.fps) / 2
+        samples.append(
+            TrainingSample(_FIRST_ORDINAL + place, _OWN_KEY, "", fps, math.nan, prompt, 0.0, None, ends=ends)
+        )
+    return samples
+
+
+def _own_images(saving: SavingConfig, stage: StageConfig) -> tuple[str, ...]:
+    return saving.validation_images if stage.task == "image_to_video" else ()
 
 
 def _at_length_of(sample: TrainingSample, stage: StageConfig) -> StageConfig:
@@ -100,52 +140,55 @@ class Validation:
 
     def __init__(self, trainer: StageTrainer) -> None:
         self.trainer = trainer
-        data, ranks = trainer.data, trainer.ranks
-        chosen = clips_to_sample(trainer.config.data, trainer.stage, data)
+        saving, stage, ranks = trainer.config.saving, trainer.stage, trainer.ranks
+        if not trainer.family.reads_captions(stage):
+            saving = replace(saving, validation_prompts=())
+        own = own_samples(saving, stage, trainer.data)
+        self._wanted = len(own) or math.inf  # a rank beyond the user's own only keeps step with the others
+        if own and (stage.task == "text_to_video" or _own_images(saving, stage)):
+            each = math.ceil(len(own) / ranks.world)
+            places = range(ranks.rank * each, (ranks.rank + 1) * each)
+            self.samples = [replace(own[place % len(own)], ordinal=_FIRST_ORDINAL + place) for place in places]
+            return
+        self.samples = self._read_clips(len(own) or saving.validation_clips)
+        for sample in self.samples if own else ():  # own prompts for the clips' first frames
+            sample.caption = own[_place(sample) % len(own)].caption
+
+    def _read_clips(self, count: int) -> list[TrainingSample]:
+        data, ranks = self.trainer.data, self.trainer.ranks
+        chosen = clips_to_sample(self.trainer.config.data, self.trainer.stage, data)
         if chosen is data.selection and ranks.rank == 0:
             log.warning(
                 "validating on training clips: no held-out clip suits this stage (see the rule validation_split)"
             )
-        count = trainer.config.saving.validation_clips
-        self.samples = read_to_sample(data.dataset, chosen, count, ranks.rank, ranks.world)
-        for message in (said for sample in self.samples for said in sample.replaced):
+        samples = read_to_sample(data.dataset, chosen, count, ranks.rank, ranks.world)
+        for message in (said for sample in samples for said in sample.replaced):
             log.warning("replaced: %s", message)
+        return samples
 
     def __call__(self, step: int) -> dict[str, float]:
-        """Sample every clip; returns mean PSNR of samples, and of the first frame repeated, against the clips."""
+        """Sample every clip; returns mean PSNR of samples, and of the first frame repeated, against the clips.
+
+        Raises:
+            ValidationFailed: on all ranks, if any has met an error. That has been reported.
+        """
         trainer = self.trainer
         averaged = trainer.ema.swapped_in() if trainer.ema is not None else nullcontext()
-        scores = []
+        scores, failures = [], []
         with log_folder(trainer.folder / SAMPLES) as folder, averaged, evaluating(trainer.family.network):
             for sample in self.samples:
                 try:
-                    stage = _at_length_of(sample, trainer.stage)
-                    made = trainer.family.sample(stage, sample, trainer.config, trainer.ranks.device)
-                except SamplingError as error:  # its advice is for sampling alone
-                    raise SamplingError(
-                        f"step {step} of {trainer.stage.name} cannot be sampled for validation: {error}. "
-                        "`saving: {validate_every: 0}` trains without"
-                    ) from error
-                if made is None:
-                    continue
-                truth = self._truth(sample)
-                if truth is not None and len(truth) > 1 and trainer.stage.task != "text_to_video":
-                    scores.append([psnr(made, truth), psnr(truth[:1].expand_as(truth), truth)])
-                picture = made if truth is None else torch.cat([truth.expand(len(made), -1, -1, -1), made], dim=-1)
-                key = sample.key[-24:].replace("/", "-")  # a key may name folders of its shard
-                name = f"step-{step:08d}-{key}-{sample.ordinal - 2**62}.mp4"
-                prompt = sample.caption if trainer.stage.task == "text_to_video" else None
-                about = {"clip": sample.key, "prompt": prompt, "is_beside_clip": truth is not None}
-                check_current()
-                try:
-                    (folder / name).with_suffix(".json").write_text(json.dumps(about) + "\n")
-                    write_video(picture, folder / name, fps=max(1.0, sample.fps))
-                except (VideoFileError, OSError) as error:  # a full disk does not end the run through its samples
-                    log.error("%s", error)
+                    scores += self._sample(step, sample, folder)
+                except Exception as error:  # the boundary of a validation video
+                    if isinstance(error, Replaced) or is_from_another_rank(error):
+                        raise
+                    failures.append(self._report(step, sample, error, folder))
         self._delete_removed()
         everyone: list[Any] = [None] * trainer.ranks.world
-        dist.all_gather_object(everyone, scores, group=trainer.ranks.control)
-        table = np.array([pair for part in everyone for pair in part])
+        dist.all_gather_object(everyone, (scores, failures), group=trainer.ranks.control)
+        if failure := next((each for _, part in everyone for each in part), None):
+            raise ValidationFailed(failure)
+        table = np.array([pair for part, _ in everyone for pair in part])
         if not len(table):
             return {}
         return {
@@ -153,10 +196,44 @@ class Validation:
             "validation/psnr_of_first_frame": float(table[:, 1].mean()),
         }
 
+    def _sample(self, step: int, sample: TrainingSample, folder: Path) -> list[list[float]]:
+        """Write one video. Returns its pair of scores, if it has a clip to be compared with."""
+        trainer, stage = self.trainer, _at_length_of(sample, self.trainer.stage)
+        made = trainer.family.sample(stage, sample, trainer.config, trainer.ranks.device)
+        if made is None or _place(sample) >= self._wanted:
+            return []
+        truth = self._truth(sample)
+        picture = made if truth is None else torch.cat([truth.expand(len(made), -1, -1, -1), made], dim=-1)
+        key = sample.key[-24:].replace("/", "-")  # a key may name folders of its shard
+        name = f"step-{step:08d}-{key}-{_place(sample)}.mp4"
+        prompt = sample.caption if trainer.family.reads_captions(stage) else None
+        about = {"clip": sample.key, "prompt": prompt, "is_beside_clip": truth is not None}
+        check_current()
+        try:
+            (folder / name).with_suffix(".json").write_text(json.dumps(about) + "\n")
+            write_video(picture, folder / name, fps=max(1.0, sample.fps))
+        except (VideoFileError, OSError) as error:  # a full disk does not end the run through its samples
+            log.error("%s", error)
+        if truth is None or len(truth) == 1 or stage.task == "text_to_video":
+            return []
+        return [[psnr(made, truth), psnr(truth[:1].expand_as(truth), truth)]]
+
+    def _report(self, step: int, sample: TrainingSample, error: Exception, folder: Path) -> str:
+        """Log the error with its place, and leave it for the run's page."""
+        message = (
+            f"step {step} of {self.trainer.stage.name} cannot be sampled for validation (video {_place(sample) + 1}): "
+            f"{describe(error)}. `saving: {{validate_every: 0}}` trains without"
+        )
+        log.error("%s", message, exc_info=None if is_expected(error) else error)
+        check_current()
+        with suppress(OSError):
+            (folder / f"step-{step:08d}.error.txt").write_text(message + "\n", encoding="utf-8")
+        return message
+
     def _delete_removed(self) -> None:
         """Delete the videos of clips that `clipmill remove` has taken out since they were read."""
         try:
-            removed = removed_clips(sample.shard for sample in self.samples)
+            removed = removed_clips(sample.shard for sample in self.samples if sample.shard)
             if own := removed.intersection(sample.key for sample in self.samples):
                 delete_files_showing(Storage(str(self.trainer.folder)), own)
         except OSError as error:
@@ -164,6 +241,10 @@ class Validation:
 
     def _truth(self, sample: TrainingSample) -> Tensor | None:
         return None if sample.frames is None else signed(torch.from_numpy(sample.frames))
+
+
+def _place(sample: TrainingSample) -> int:
+    return sample.ordinal - _FIRST_ORDINAL
 
 
 def psnr(made: Tensor, truth: Tensor) -> float:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import math
 import zlib
 from collections.abc import Sequence
 from dataclasses import replace
@@ -31,16 +32,19 @@ from model.families.svd.sampling import sample_like
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
 from model.families.svd.workload import Workload, adapted_layers, is_trained
 from model.families.wan.directory import is_wan
+from model.families.wan.single_file import refuse_single_file
 from model.network.unet import VideoUNet
 from model.tasks.camera_lora import CONFIG_FILE, add_lora, save_lora
 from model.tasks.description import FILE as DESCRIPTION
 from model.tasks.description import ModelDescription
+from model.tasks.lora_files import LoraError, read_lora
 from model.tasks.model_directory import write_files
 from model.tasks.video_model import VideoModel
 from model.training.family import Family, FineTuning
 from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.stage_data.samples import StageData, motion_map
+from model.training.step.adapters import Adapter, Adapters
 from model.training.step.sharding import Blocks
 
 LOADED_FIRST = {"model": "unet/config.json", "lora": CONFIG_FILE}
@@ -58,6 +62,7 @@ class Svd(Family):
 
     @classmethod
     def start(cls, config: TrainConfig, stage: StageConfig, previous: Svd | VideoModel | None) -> Svd:
+        refuse_single_file(Path(config.model.start))
         if previous is None and is_wan(Path(config.model.start)):
             raise ConfigError(f"model.start: {config.model.start} is a Wan model; add `family: wan` beside this key")
         return cls(starting_point(config, stage, previous.model if isinstance(previous, Svd) else previous))
@@ -94,6 +99,18 @@ class Svd(Family):
 
     def add_lora(self, lora: LoraConfig) -> None:
         _add_lora(self.network, lora)
+
+    @classmethod
+    def read_lora(cls, path: Path) -> Adapters:
+        strength, weights, file = read_lora(path)
+        scale = strength["lora_alpha"] / (math.sqrt(strength["r"]) if strength["use_rslora"] else strength["r"])
+        layers = {}
+        for layer in {key.rpartition(".lora_")[0] for key in weights}:
+            down, up = (weights.get(f"{layer}.lora_{side}.weight") for side in "AB")
+            if down is None or up is None:
+                raise LoraError(f"{file}: {layer} lacks half of its pair")
+            layers[layer] = Adapter(down.float(), scale * up.float())
+        return Adapters(file, layers)
 
     def check(self, stages: Sequence[StageConfig]) -> None:
         model = self.model

@@ -13,7 +13,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
-from dataclasses import replace
+from contextlib import ExitStack
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,33 +23,47 @@ from torch import Tensor
 
 from model.data.buckets import Bucket
 from model.data.randomness import Streams
-from model.data.sample import TrainingSample
+from model.data.sample import TrainingSample, signed
 from model.diffusion.loss import mean_outside
+from model.families.wan._first_frame import condition_latents, times_by_token
 from model.families.wan.costs import WanCosts, forward_flops, network_json
-from model.families.wan.directory import FRAMES_PER_LATENT, INDEX, ClipShape, is_wan, why_not_frames
+from model.families.wan.directory import FRAMES_PER_LATENT, INDEX, ClipShape, is_wan, published_like, why_not_frames
 from model.families.wan.encode import WanBatch, WanEncoder
 from model.families.wan.fine_tuning import fine_tuning, usage
-from model.families.wan.lora import LAYERS, add_lora, write_lora
-from model.families.wan.model import WanModel, dtype_of
+from model.families.wan.lora import LAYERS, add_lora, read_adapters, write_lora
+from model.families.wan.model import WanModel
+from model.families.wan.published import NEGATIVE_PROMPT
+from model.families.wan.single_file import refuse_single_file
 from model.tasks.lora_files import DIFFUSERS_FILE
+from model.training._output import local_copy
 from model.training.family import Family, FineTuning
 from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
+from model.training.stage_data.samples import StageData
+from model.training.stage_data.texts import most_texts
+from model.training.step.adapters import Adapters
 from model.training.step.costs import sizes_of
+from model.training.step.encoding import dtype_of
 from model.training.step.sharding import Blocks
+from model.training.tools.trained_models import other_experts_lora
 
 _TIMESTEPS = 1000  # the transformer reads t times this
 _VALIDATION_SEED = 7
+_NOT_IN_FP8 = ("patch_embedding", "condition_embedder", "norm", "proj_out", "lora_")
+"""diffusers' own exceptions for Wan, and the adapters."""
 
 
 class Wan(Family):
     """Wan's transformer with its frozen networks."""
 
     resamples = True
+    negative_prompt = NEGATIVE_PROMPT
 
     def __init__(self, model: WanModel) -> None:
         super().__init__(model.transformer.train())
         self._model, self.autoencoder, self.size_multiple = model, model.autoencoder, model.size_multiple
+        self.text_encoder, self._captions = model.prompts, 0
+        self.sigma_range = model.experts.sigma_range if model.experts else None
         self.network.register_forward_pre_hook(_cast_inputs, with_kwargs=True)
 
     @classmethod
@@ -56,9 +71,11 @@ class Wan(Family):
         for key in ("autoencoder", "text_encoder", "image_encoder"):
             if getattr(config.model, key) != "from start":
                 raise ConfigError(f"model.{key}: Wan takes all of its parts from model.start; leave this key out")
-        if previous is None:  # under a LoRA, the weights are only ever read in the compute precision
-            dtype = torch.float32 if stage.lora is None else dtype_of(config.compute.precision)
-            return cls(WanModel.load(Path(config.model.start), dtype))
+        if previous is None:
+            refuse_single_file(Path(config.model.start))
+            # The engine converts frozen weights to bfloat16 itself, so the checks before a run copy none.
+            dtype = None if stage.lora is not None and config.compute.precision == "bf16" else torch.float32
+            return cls(WanModel.load(Path(config.model.start), dtype, stage.expert or "high_noise"))
         model = previous.model if isinstance(previous, Wan) else previous
         return cls(model.with_weights(model.transformer.state_dict()))
 
@@ -80,10 +97,21 @@ class Wan(Family):
     def add_lora(self, lora: LoraConfig) -> None:
         add_lora(self.network, lora)
 
+    @classmethod
+    def read_lora(cls, path: Path) -> Adapters:
+        return read_adapters(path)
+
+    def store_in_fp8(self, compute: torch.dtype) -> None:
+        from diffusers.hooks import apply_layerwise_casting
+
+        apply_layerwise_casting(self.network, torch.float8_e4m3fn, compute, skip_modules_pattern=_NOT_IN_FP8)
+
     def check(self, stages: Sequence[StageConfig]) -> None:
         for stage in stages:
-            if stage.task != "text_to_video":
-                raise ConfigError(f"stage {stage.name}: task: {stage.task}; Wan trains only `task: text_to_video`")
+            if stage.task not in self.model.tasks:
+                tasks = " or ".join(f"`task: {task}`" for task in self.model.tasks)
+                raise ConfigError(f"stage {stage.name}: task: {stage.task}; this Wan model trains only {tasks}")
+            self._check_expert(stage)
             if problem := why_not_frames(stage.frames):
                 raise ConfigError(f"stage {stage.name}: frames: {stage.frames}; {problem}")
             for length in stage.frame_buckets:
@@ -95,6 +123,20 @@ class Wan(Family):
                 raise ConfigError(f"stage {stage.name}: lora.all_layers is for SVD; leave this key out")
         super().check(stages)
 
+    def _check_expert(self, stage: StageConfig) -> None:
+        if self.model.experts is None:
+            if stage.expert is not None:
+                raise ConfigError(f"stage {stage.name}: expert: this model has one transformer; leave this key out")
+        elif stage.expert is None:
+            raise ConfigError(
+                f"stage {stage.name}: this model has two experts, and a stage trains one. Write a stage with "
+                "`expert: high_noise` and one with `expert: low_noise`, as `clipmill train recipe --from` does"
+            )
+        elif stage.lora is None:
+            raise ConfigError(
+                f"stage {stage.name}: an expert trains only as a LoRA; add `lora: {{rank: 32, alpha: 32}}`"
+            )
+
     def costs(self, stage: StageConfig, buckets: Sequence[Bucket] = ()) -> WanCosts:
         sizes = sizes_of(self.network, self.blocks(stage))
         if stage.lora is None:
@@ -102,13 +144,13 @@ class Wan(Family):
         else:
             layers = [layer for name, layer in self.network.named_modules() if re.fullmatch(LAYERS, name)]
             trained = stage.lora.rank * sum(layer.in_features + layer.out_features for layer in layers)
-        return WanCosts(stage, buckets, sizes, trained / sizes.parameters, self.model)
+        return WanCosts(stage, buckets, sizes, trained / sizes.parameters, self.model, self._captions)
 
     @classmethod
     def costs_of_folder(cls, start: Path, stage: StageConfig, buckets: Sequence[Bucket]) -> WanCosts | None:
         if not is_wan(start):
             return None
-        family = cls(WanModel.without_weights(start))
+        family = cls(WanModel.without_weights(start, stage.expert or "high_noise"))
         family.check([stage])
         return family.costs(stage, buckets)
 
@@ -120,27 +162,58 @@ class Wan(Family):
         # Each as a key of its own, so that one which a later diffusers adds does not stop a run from resuming.
         return {f"network.{key}": value for key, value in config.items()}
 
+    def adapt_to(self, data: StageData) -> None:
+        self._captions = most_texts(data)
+
+    def reads_captions(self, stage: StageConfig) -> bool:
+        return True
+
+    def condition_latents(self, frames: Tensor) -> Tensor | None:
+        if not self.model.has_condition_channels:
+            return None
+        return condition_latents(self.autoencoder, frames[0], len(frames))
+
     def encoder(self, stage: StageConfig, streams: Streams, device: torch.device, compute: ComputeConfig) -> WanEncoder:
         return WanEncoder(self.model, stage, streams, device, compute.frozen_precision)
 
     def losses(self, batch: WanBatch) -> Tensor:
         time = batch.sigma / (1 + batch.sigma)
         noisy = torch.lerp(batch.x0, batch.noise, time.view(-1, 1, 1, 1, 1))
+        if batch.is_first_clean:
+            noisy[:, 0] = batch.x0[:, 0]
+            time = times_by_token(time, noisy, self.network.config.patch_size)
+        if batch.condition is not None:
+            noisy = torch.cat([noisy, batch.condition], dim=2)
         velocity = self.network(
             hidden_states=noisy.transpose(1, 2), timestep=_TIMESTEPS * time, encoder_hidden_states=batch.context,
-            return_dict=False,
+            encoder_hidden_states_image=batch.image_tokens, return_dict=False,
         )[0]  # fmt: skip
         return mean_outside(batch.mask, (velocity.transpose(1, 2).float() - (batch.noise - batch.x0)) ** 2)
 
     def sample(self, stage: StageConfig, sample: TrainingSample, config: TrainConfig, device: torch.device) -> Tensor:
         pixels = sample.frames if sample.frames is not None else sample.ends
         assert pixels is not None
-        frames = self.model.sample(
-            sample.caption, ClipShape(stage.frames, pixels.shape[1], pixels.shape[2], sample.fps), device=device,
-            text_dtype=dtype_of(config.compute.frozen_precision), seed=_VALIDATION_SEED,
-            steps=config.saving.validation_steps,
+        saving, shape = config.saving, ClipShape(stage.frames, pixels.shape[1], pixels.shape[2], sample.fps)
+        settings = published_like(Path(config.model.start)).sampler.overridden(
+            steps=saving.validation_steps, guidance=saving.validation_guidance, shift=saving.validation_shift,
+            low_noise_guidance=saving.validation_low_noise_guidance, negative_prompt=saving.validation_negative_prompt,
+        )  # fmt: skip
+        image = signed(torch.from_numpy(pixels[:1])) if stage.task == "image_to_video" else None
+        frames = self._with_both_experts(stage, config, device).sample(
+            sample.caption, shape, image=image, device=device, text_dtype=dtype_of(config.compute.frozen_precision),
+            seed=_VALIDATION_SEED, **asdict(settings),
         )  # fmt: skip
         return frames.expand(max(2, len(frames)), -1, -1, -1)  # a video file needs two
+
+    def _with_both_experts(self, stage: StageConfig, config: TrainConfig, device: torch.device) -> WanModel:
+        """The other one is read for this video alone, stays on the host, and has the run's newest LoRA for it."""
+        if self.model.experts is None:
+            return self.model
+        with ExitStack() as stack:
+            loras = []
+            if (lora := other_experts_lora(config, stage, or_start=True)) is not None:
+                loras.append((str(stack.enter_context(local_copy(lora))), 1.0))
+            return self.model.with_other_expert(device, dtype_of(config.compute.precision), loras, offload=True)
 
     def reconstruct(self, sample: TrainingSample, encoder: WanEncoder, chunk: int) -> Tensor:
         """Only the first five frames, since a CPU is slow at full size."""
@@ -152,7 +225,7 @@ class Wan(Family):
         if stage.lora is None:
             self.model.with_weights(weights).save(folder)
         else:
-            write_lora(weights, stage.lora, folder)
+            write_lora(weights, stage.lora, folder, stage.expert)
         ClipShape(stage.frames, stage.height, stage.width, sum(stage.fps) / 2).save(folder)
 
     def usage(self, stage: StageConfig) -> str:
@@ -166,4 +239,5 @@ class Wan(Family):
 def _cast_inputs(network: Any, args: tuple[Any, ...], named: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """Only inside a pass do sharded weights have the dtype that they compute in. The time stays in float32."""
     dtype = network.patch_embedding.weight.dtype
-    return args, named | {name: named[name].to(dtype) for name in ("hidden_states", "encoder_hidden_states")}
+    names = ("hidden_states", "encoder_hidden_states", "encoder_hidden_states_image")
+    return args, named | {name: named[name].to(dtype) for name in names if named.get(name) is not None}

@@ -4,75 +4,105 @@ import math
 from dataclasses import replace
 from pathlib import Path
 
-from model.families.json_files import read_json
 from model.families.wan.directory import (
     FRAMES_PER_LATENT,
     LARGE,
-    SMALL,
-    check_covered,
     is_wan,
     not_covered,
-    size_multiple,
+    published_like,
+    size_multiple_of,
     usual_shape,
 )
+from model.families.wan.published import PUBLISHED
+from model.families.wan.single_file import refuse_single_file
 from model.tasks.lora_files import DIFFUSERS_FILE
 from model.training.family import FineTuning
-from model.training.run_file.config import LoraConfig, StageConfig
+from model.training.run_file.config import EXPERTS, LoraConfig, StageConfig
 
-_SOURCE = "DiffSynth-Studio's examples for Wan (examples/wanvideo/model_training)"
+_SOURCE = "DiffSynth-Studio's examples for Wan (examples/wanvideo/model_training), and for sampling Wan's own code"
 _SHIFT = 5.0
 _SHORTER_LARGE = replace(LARGE, frames=49, height=480, width=832)  # as in those examples
-_ON_THE_HUB = {"Wan-AI/Wan2.1-T2V-1.3B-Diffusers": (SMALL, 16), "Wan-AI/Wan2.2-TI2V-5B-Diffusers": (LARGE, 32)}
-"""With their videos, and the number of which their sides are multiples."""
 
 
 def fine_tuning(start: str) -> FineTuning | None:
     """See `Family.fine_tuning`. Raises ModelDirectoryError for a Wan model that is not covered."""
-    folder = Path(start)
+    folder, on_the_hub = Path(start), {each.repository: each for each in PUBLISHED}
+    refuse_single_file(folder)
     if is_wan(folder):
-        check_covered(folder)
-        shape = usual_shape(folder)
-        multiple = size_multiple(read_json(folder / "vae/config.json"), read_json(folder / "transformer/config.json"))
+        published = published_like(folder)
+        shape, multiple = usual_shape(folder), size_multiple_of(folder)
     elif folder.exists() or not start.startswith("Wan-AI/"):
         return None
-    elif start in _ON_THE_HUB:
-        shape, multiple = _ON_THE_HUB[start]
+    elif start in on_the_hub:
+        published = on_the_hub[start]
+        shape, multiple = published.shape, published.size_multiple
     else:
-        raise not_covered(start, f"neither {' nor '.join(_ON_THE_HUB)}")
+        raise not_covered(start, f"none of {', '.join(on_the_hub)}")
     if shape == LARGE:
         shape = _SHORTER_LARGE
     stage = StageConfig(
-        name="lora", task="text_to_video", frames=shape.frames, height=shape.height, width=shape.width,
+        name="lora", task=published.tasks[0], frames=shape.frames, height=shape.height, width=shape.width,
         learning_rate=1e-4, warmup_steps=0, ema_decay=0.0, p_mean=round(math.log(_SHIFT), 2), p_std=1.0,
         drop_context=0.0, lora=LoraConfig(rank=32, alpha=32.0),
     )  # fmt: skip
-    return FineTuning(stage, 1e-5, _SOURCE, multiple, frame_step=FRAMES_PER_LATENT, fps=shape.fps)
+    sampler = published.sampler
+    saving = {"validation_guidance": sampler.guidance, "validation_shift": sampler.shift}
+    if sampler.low_noise_guidance is not None:
+        saving["validation_low_noise_guidance"] = sampler.low_noise_guidance
+    return FineTuning(
+        stage, 1e-5, _SOURCE, multiple, frame_step=FRAMES_PER_LATENT, fps=shape.fps, other_tasks=published.tasks[1:],
+        experts=EXPERTS if published.has_experts else (), saving=saving,
+    )  # fmt: skip
 
 
 def usage(stage: StageConfig) -> str:
     """See `Family.usage`."""
-    model, command, python = "RESULT", "--model RESULT", []
+    model, options, python = "RESULT", ["--model RESULT"], []
     if stage.lora is not None:
-        model, command = "BASE", "--model BASE --lora RESULT"
-        python = [f'pipeline.load_lora_weights("RESULT", weight_name="{DIFFUSERS_FILE}")']
+        model, options = "BASE", ["--model BASE"]
+        for folder, into in _lora_folders(stage):
+            options.append(f"--lora {folder}")
+            python.append(f'pipeline.load_lora_weights("{folder}", weight_name="{DIFFUSERS_FILE}"{into})')
+    pipeline, helpers, given = "WanPipeline", "export_to_video", '"..."'
+    if stage.task == "image_to_video":
+        pipeline, helpers = "WanImageToVideoPipeline", "export_to_video, load_image"
+        given = 'load_image("photo.jpg"), "..."'
+        options.append("--image photo.jpg")
     size = f"num_frames={stage.frames}, height={stage.height}, width={stage.width}"
+    task = stage.task.replace("_", "-")
     lines = [
         "```sh",
-        " ".join(["clipmill sample text-to-video", command, '--dtype bfloat16 --prompt "..." -o video.mp4']),
+        " ".join(["clipmill sample", task, *options, '--dtype bfloat16 --prompt "..." -o video.mp4']),
         "```",
         "",
         "```python",
         "import torch",
-        "from diffusers import AutoencoderKLWan, WanPipeline",
-        "from diffusers.utils import export_to_video",
+        f"from diffusers import AutoencoderKLWan, {pipeline}",
+        f"from diffusers.utils import {helpers}",
         "",
         f'vae = AutoencoderKLWan.from_pretrained("{model}", subfolder="vae")',
-        f'pipeline = WanPipeline.from_pretrained("{model}", vae=vae, torch_dtype=torch.bfloat16)',
+        f'pipeline = {pipeline}.from_pretrained("{model}", vae=vae, torch_dtype=torch.bfloat16)',
         *python,
-        f'frames = pipeline.to("cuda")("...", {size}).frames[0]',
+        f'frames = pipeline.to("cuda")({given}, {size}).frames[0]',
         f'export_to_video(frames, "video.mp4", fps={round(sum(stage.fps) / 2)})  # needs imageio-ffmpeg',
         "```",
     ]
-    if stage.lora is not None:
+    if stage.expert is not None:
+        expert = stage.expert.replace("_", "-")
+        lines += [
+            "",
+            f"This is the LoRA of the {expert} expert. OTHER is that of the other one, if you have trained it.",
+        ]
+        lines += [f"For ComfyUI, copy `{DIFFUSERS_FILE}` to `models/loras/NAME_{stage.expert}.safetensors`."]
+        lines += [f"Load it into the {expert} model."]
+    elif stage.lora is not None:
         lines += ["", f"For ComfyUI, copy `{DIFFUSERS_FILE}` into `models/loras`."]
     return "\n".join(lines)
+
+
+def _lora_folders(stage: StageConfig) -> list[tuple[str, str]]:
+    """Return each LoRA's placeholder, and the further argument with which diffusers loads it."""
+    if stage.expert is None:
+        return [("RESULT", "")]
+    high, low = ("RESULT", "OTHER") if stage.expert == "high_noise" else ("OTHER", "RESULT")
+    return [(high, ""), (low, ", load_into_transformer_2=True")]

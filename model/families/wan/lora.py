@@ -1,7 +1,7 @@
 """Wan's LoRAs: adapters in the attention and feed-forward layers of every block, and the one file that holds them.
 
 The file names the layers as Wan's own code does. ComfyUI reads these names, and diffusers converts them. It has no
-alpha, which both then take to be the rank, so alpha / rank is multiplied into B.
+alpha, which both then take to be the rank, so alpha / rank is multiplied into B. With two experts, each has a file.
 """
 
 import re
@@ -13,7 +13,8 @@ from torch import Tensor
 
 from model.network.weight_files import read_metadata, read_weights, write_weights
 from model.tasks.lora_files import DIFFUSERS_FILE, LoraError
-from model.training.run_file.config import LoraConfig
+from model.training.run_file.config import Expert, LoraConfig
+from model.training.step.adapters import Adapter, Adapters
 
 _PREFIX = "diffusion_model.blocks."
 _WANS_NAMES = {
@@ -21,11 +22,15 @@ _WANS_NAMES = {
     "attn1.to_out.0": "self_attn.o",
     "attn2.to_q": "cross_attn.q", "attn2.to_k": "cross_attn.k", "attn2.to_v": "cross_attn.v",
     "attn2.to_out.0": "cross_attn.o",
+    "attn2.add_k_proj": "cross_attn.k_img", "attn2.add_v_proj": "cross_attn.v_img",
     "ffn.net.0.proj": "ffn.0", "ffn.net.2": "ffn.2",
 }  # fmt: skip
-"""Of the layers that get an adapter, by diffusers' names."""
+"""Of the layers that get an adapter, by diffusers' names. Only Wan 2.1 for images has those that read CLIP's tokens."""
 LAYERS = rf"blocks\.(\d+)\.({'|'.join(map(re.escape, _WANS_NAMES))})"
 """The same as a regular expression, which captures the block and the layer."""
+_EXPERT = "expert"  # the key in a file's metadata
+_EXPERT_IN_NAME = re.compile(r"(high|low)[-_ ]?noise|(?<![a-z])(high|low)$")  # not as in `low_poly`
+_OF_DIFFSYNTH = re.compile(r"(?:pipe\.dit\.)?(blocks\.\d+\.(\w+_attn\.\w+|ffn\.\d)\.lora_[AB])(\.default)?\.weight")
 
 
 def add_lora(transformer: Any, lora: LoraConfig) -> None:
@@ -40,7 +45,7 @@ def add_lora(transformer: Any, lora: LoraConfig) -> None:
             parameter.data = parameter.data.float()
 
 
-def write_lora(weights: dict[str, Tensor], lora: LoraConfig, folder: Path) -> None:
+def write_lora(weights: dict[str, Tensor], lora: LoraConfig, folder: Path, expert: Expert | None = None) -> None:
     """Write the parameters of the adapters. Raises CheckpointError."""
     written = {}
     for name, weight in weights.items():
@@ -49,7 +54,7 @@ def write_lora(weights: dict[str, Tensor], lora: LoraConfig, folder: Path) -> No
         block, layer, side = match.groups()
         scale = lora.alpha / lora.rank if side == "lora_B" else 1.0
         written[f"{_PREFIX}{block}.{_WANS_NAMES[layer]}.{side}.weight"] = weight * scale
-    write_weights(written, folder / DIFFUSERS_FILE)
+    write_weights(written, folder / DIFFUSERS_FILE, metadata={_EXPERT: expert} if expert else None)
 
 
 def wan_lora_file(path: Path) -> Path | None:
@@ -60,34 +65,75 @@ def wan_lora_file(path: Path) -> Path | None:
     return file if any(key.startswith(_PREFIX) for key in read_weights(file)) else None
 
 
+def expert_of(path: Path) -> Expert | None:
+    """Return the expert that a LoRA is for. Ours say so inside, and others in their file's or their folder's name."""
+    file = _file_of(path)
+    read_weights(file, prefix=_EXPERT)  # reads no tensor, but refuses a file that is damaged
+    told = read_metadata(file).get(_EXPERT, "")
+    return expert_in_name(told) or expert_in_name(file.stem) or expert_in_name(file.absolute().parent.name)
+
+
+def expert_in_name(name: str) -> Expert | None:
+    """Return the expert if a name has `high_noise` or `low_noise` in it, or ends in `high` or `low`."""
+    words = {inside or last for inside, last in _EXPERT_IN_NAME.findall(name.lower())}
+    if len(words) != 1:
+        return None
+    return "high_noise" if "high" in words else "low_noise"
+
+
+def read_adapters(path: Path) -> Adapters:
+    """Read a LoRA of ours, of musubi-tuner or of DiffSynth-Studio, or in another layout that diffusers reads.
+
+    Raises:
+        LoraError, CheckpointError: it cannot be read, or has more than low-rank pairs.
+    """
+    from diffusers import WanPipeline
+
+    file, stored = _file_of(path), {}
+    for key, weight in read_weights(file).items():
+        match = _OF_DIFFSYNTH.fullmatch(key)
+        stored[f"diffusion_model.{match[1]}.weight" if match else key] = weight.float().clone()
+    if any("dora_scale" in key for key in stored):
+        raise LoraError(f"{file} is a DoRA, which is not read")
+    try:
+        converted = WanPipeline.lora_state_dict(stored)
+    except (KeyError, ValueError, IndexError) as error:
+        raise LoraError(f"{file} is not a LoRA of Wan") from error
+    if read_metadata(file).get("lora_adapter_metadata"):
+        raise LoraError(f"{file} has its alpha in its metadata, which is not read; sample with diffusers")
+    layers = {}
+    for key in converted:
+        layer = key.removeprefix("transformer.").rpartition(".lora_")[0]
+        down, up = (converted.get(f"transformer.{layer}.lora_{side}.weight") for side in "AB")
+        if not key.endswith(".weight") or down is None or up is None:
+            raise LoraError(f"{file}: {key} does not fit this model; give the one that the LoRA was trained on")
+        layers[layer] = Adapter(down, up)
+    if not layers:
+        raise LoraError(f"{file} is not a LoRA of Wan")
+    return Adapters(file, layers, expert_of(file))
+
+
 @torch.no_grad()
-def merge_lora(transformer: Any, path: Path, scale: float = 1.0) -> None:
-    """Add a LoRA to the weights. `path`: a file in a layout that diffusers reads, or the trainer's folder.
+def merge_lora(transformer: Any, path: Path, scale: float = 1.0, device: torch.device | None = None) -> None:
+    """Add a LoRA to the weights. `path`: a file that `read_adapters` reads, or the trainer's folder.
+
+    Args:
+        device: where to multiply; by default where the weights are.
 
     Raises:
         LoraError, CheckpointError: it cannot be read, or is for another network. No weight has changed then.
     """
-    from diffusers import WanPipeline
+    adapters = read_adapters(path)
+    if problem := adapters.why_not_for(transformer):
+        raise LoraError(problem)
+    for layer, (down, up) in adapters.layers.items():
+        weight = transformer.get_submodule(layer).weight
+        there = device or weight.device
+        weight.copy_((weight.to(there).float() + scale * up.to(there) @ down.to(there)).to(weight.dtype))
 
+
+def _file_of(path: Path) -> Path:
     file = path / DIFFUSERS_FILE if path.is_dir() else path
     if not file.is_file():
         raise LoraError(f"{file} is missing; name the `lora` folder of a run of Wan, or a LoRA's file")
-    stored = read_weights(file)
-    try:
-        converted = WanPipeline.lora_state_dict(stored)
-    except (KeyError, ValueError) as error:
-        raise LoraError(f"{file} is not a LoRA of Wan") from error
-    if read_metadata(file).get("lora_adapter_metadata"):
-        raise LoraError(f"{file} has its alpha in its metadata, which is not read; sample with diffusers")
-    weights, changes = dict(transformer.named_parameters()), []
-    for key in converted:
-        layer = key.removeprefix("transformer.").rpartition(".lora_")[0]
-        down, up = (converted.get(f"transformer.{layer}.lora_{side}.weight") for side in "AB")
-        weight: Any = weights.get(f"{layer}.weight")
-        is_whole = key.endswith(".weight") and weight is not None and down is not None and up is not None
-        if not is_whole or weight.shape != (len(up), down.shape[-1]):
-            raise LoraError(f"{file}: {key} does not fit this model; give the one that the LoRA was trained on")
-        if ".lora_A." in key:
-            changes.append((weight, up, down))
-    for weight, up, down in changes:
-        weight.copy_(weight.float() + scale * up.to(weight.device).float() @ down.to(weight.device).float())
+    return file

@@ -1,30 +1,65 @@
-"""The parts of a Wan model: reading them, writing them, and sampling through diffusers' pipeline."""
+"""The parts of a Wan model: reading them, writing them, and sampling through diffusers' pipelines."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+import math
+import warnings
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import torch
-from safetensors import SafetensorError
+from PIL import Image
 from torch import Tensor
 
-from curation.plural import plural
 from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
-from model.errors import ModelDirectoryError, SamplingError
+from model.errors import SamplingError
 from model.families.json_files import read_json
+from model.families.wan import _files
+from model.families.wan._first_frame import ImageEncoder
 from model.families.wan.autoencoder import WanAutoencoder
-from model.families.wan.directory import INDEX, ClipShape, check_covered, size_multiple, why_not_frames
-from model.families.wan.lora import merge_lora
+from model.families.wan.directory import (
+    FRAMES_PER_LATENT,
+    INDEX,
+    ClipShape,
+    boundary_of,
+    check_covered,
+    size_multiple,
+    why_not_frames,
+)
+from model.families.wan.lora import expert_of, merge_lora
 from model.families.wan.prompts import Prompts
+from model.families.wan.published import built_like
+from model.training.run_file.config import Expert, Task
+from model.training.step.encoding import dtype_of as dtype_of
+from model.video_io import to_bytes
 
 STEPS, GUIDANCE = 50, 5.0
-"""The defaults of diffusers' pipeline."""
-_SCHEDULERS = ("UniPCMultistepScheduler", "FlowMatchEulerDiscreteScheduler")
+"""The defaults of diffusers' pipeline. The commands take those of the model's makers, from published.py."""
+
+
+@dataclass(frozen=True)
+class Experts:
+    """The two transformers of Wan 2.2 A14B. The other one than `transformer` is read only to sample."""
+
+    folder: Path
+    boundary: float
+    """The time from which the high-noise expert works."""
+    loaded: Expert
+    other: Any = None
+
+    @property
+    def others_name(self) -> Expert:
+        """Return which expert `other` is."""
+        return "low_noise" if self.loaded == "high_noise" else "high_noise"
+
+    @property
+    def sigma_range(self) -> tuple[float, float]:
+        """Return the noise levels at which the loaded expert works."""
+        sigma = self.boundary / (1 - self.boundary)
+        return (sigma, math.inf) if self.loaded == "high_noise" else (0.0, sigma)
 
 
 @dataclass
@@ -36,61 +71,111 @@ class WanModel:
     prompts: Prompts
     scheduler: Any
     expand_timesteps: bool
-    """Whether the pipeline gives each token its own time. In text-to-video these are all the same."""
+    """Whether the pipeline gives each token its own time, as for 5 B. In text-to-video these are all the same."""
+    image_encoder: ImageEncoder | None = None
+    experts: Experts | None = None
 
     @classmethod
-    def load(cls, folder: Path, dtype: torch.dtype = torch.float32) -> WanModel:
+    def load(cls, folder: Path, dtype: torch.dtype | None = torch.float32, expert: Expert = "high_noise") -> WanModel:
         """Read a directory in diffusers' layout, on the CPU. It runs no code of the directory, and reads no pickles.
 
         Args:
-            dtype: of the transformer.
+            dtype: of the transformer; None leaves it as its files have it.
+            expert: which transformer to read, if there are two.
 
         Raises:
             ModelDirectoryError: it is incomplete, or not one of the models that are covered.
         """
         check_covered(folder)
         ensure_torchvision()
-        import diffusers
-        from transformers import AutoTokenizer, UMT5EncoderModel
-
-        kind = read_json(folder / "scheduler/scheduler_config.json").get("_class_name")
-        if kind not in _SCHEDULERS:
-            raise ModelDirectoryError(f"{folder / 'scheduler'} is a {kind}; known: {', '.join(_SCHEDULERS)}")
-        with _reading(folder / "tokenizer") as part:
-            tokenizer = AutoTokenizer.from_pretrained(part, trust_remote_code=False)
+        scheduler, tokenizer = _files.read_scheduler(folder / "scheduler"), _files.read_tokenizer(folder / "tokenizer")
+        experts = _experts(folder, expert)
+        name = _files.TRANSFORMERS[expert if experts else "high_noise"]
+        transformer = _files.read_transformer(folder / name, dtype)
+        text_encoder = folder.absolute() / "text_encoder"
         return cls(
-            transformer=_network(diffusers.WanTransformer3DModel, folder / "transformer", torch_dtype=dtype),
-            autoencoder=WanAutoencoder(_network(diffusers.AutoencoderKLWan, folder / "vae", torch_dtype=torch.float32)),
-            prompts=Prompts(tokenizer, _network(UMT5EncoderModel, folder / "text_encoder", dtype="auto")),
-            scheduler=getattr(diffusers, kind).from_pretrained(folder / "scheduler"),
+            transformer=transformer,
+            autoencoder=WanAutoencoder(_files.read_autoencoder(folder / "vae")),
+            prompts=Prompts(tokenizer, _files.read_text_encoder(text_encoder), text_encoder),
+            scheduler=scheduler,
             expand_timesteps=bool(read_json(folder / INDEX).get("expand_timesteps")),
+            image_encoder=_files.read_image_encoder(folder) if transformer.config.image_dim else None,
+            experts=experts,
         )
 
     @classmethod
-    def without_weights(cls, folder: Path) -> WanModel:
+    def without_weights(cls, folder: Path, expert: Expert = "high_noise") -> WanModel:
         """Build the networks of a directory on the meta device, to count them. Raises ModelDirectoryError."""
         check_covered(folder)
         ensure_torchvision()
         from diffusers import AutoencoderKLWan, WanTransformer3DModel
-        from transformers import UMT5Config, UMT5EncoderModel
+        from transformers import CLIPVisionConfig, CLIPVisionModel, UMT5Config, UMT5EncoderModel
 
+        image_encoder = None
         with torch.device("meta"), Unfilled():
             transformer = WanTransformer3DModel.from_config(read_json(folder / "transformer/config.json"))
             autoencoder = AutoencoderKLWan.from_config(read_json(folder / "vae/config.json"))
             encoder = UMT5EncoderModel(UMT5Config.from_dict(read_json(folder / "text_encoder/config.json")))
-        return cls(transformer, WanAutoencoder(autoencoder), Prompts(None, encoder), None, False)
-
-    def prepare_for_sampling(self, device: torch.device, loras: Sequence[tuple[str, float]] = ()) -> None:
-        """Bring the networks to the device, and add LoRAs at their scales. Raises LoraError."""
-        self.transformer.requires_grad_(False).to(device)
-        self.autoencoder.to(device)
-        for path, scale in loras:
-            merge_lora(self.transformer, Path(path), scale)
+            if transformer.config.image_dim:
+                vision = CLIPVisionConfig.from_dict(read_json(folder / "image_encoder/config.json"))
+                image_encoder = ImageEncoder(None, CLIPVisionModel(vision))
+        is_ti2v, experts = bool(read_json(folder / INDEX).get("expand_timesteps")), _experts(folder, expert)
+        prompts = Prompts(None, encoder)
+        return cls(transformer, WanAutoencoder(autoencoder), prompts, None, is_ti2v, image_encoder, experts)
 
     @property
     def size_multiple(self) -> int:
         """Height and width in pixels must be multiples of this."""
         return size_multiple(self.autoencoder.model.config, self.transformer.config)
+
+    @property
+    def tasks(self) -> tuple[Task, ...]:
+        """Return what it can make a video from."""
+        return built_like(self.transformer.config, is_ti2v=self.expand_timesteps, has_experts=False).tasks
+
+    @property
+    def has_condition_channels(self) -> bool:
+        """Return whether the transformer reads the first frame in channels beside the noisy latents."""
+        return bool(self.transformer.config.in_channels != self.transformer.config.out_channels)
+
+    def move_encoders(self, device: torch.device) -> None:
+        """Bring the autoencoder and the image encoder to the device."""
+        self.autoencoder.to(device)
+        if self.image_encoder is not None:
+            self.image_encoder.model.to(device)
+
+    def prepare_for_sampling(
+        self, device: torch.device, loras: Sequence[tuple[str, float]] = (), *, offload: bool = False
+    ) -> None:
+        """Bring the networks to the device, and add LoRAs at their scales. Raises LoraError.
+
+        Args:
+            offload: leave the transformers on the host, and bring each layer over when it runs.
+        """
+        self.move_encoders(device)
+        if self.experts is None:
+            _prepare(self.transformer, device, loras, offload=offload)
+            return
+        for path, _ in loras:
+            if expert_of(Path(path)) is None:
+                advice = "to give it to one, put high_noise or low_noise into its file's name"
+                warnings.warn(f"{path} does not say which expert it is for, so both get it; {advice}", stacklevel=2)
+
+        def meant_for(expert: Expert) -> list[tuple[str, float]]:
+            return [(path, scale) for path, scale in loras if expert_of(Path(path)) in (expert, None)]
+
+        dtype = self.transformer.dtype
+        _prepare(self.transformer, device, meant_for(self.experts.loaded), offload=offload)
+        self.experts = self.with_other_expert(device, dtype, meant_for(self.experts.others_name), offload).experts
+
+    def with_other_expert(
+        self, device: torch.device, dtype: torch.dtype, loras: Sequence[tuple[str, float]], offload: bool
+    ) -> WanModel:
+        """Return the model with its second transformer, which has these LoRAs and is ready to sample."""
+        assert self.experts is not None
+        other = _files.read_transformer(self.experts.folder / _files.TRANSFORMERS[self.experts.others_name], dtype)
+        _prepare(other, device, loras, offload=offload)
+        return replace(self, experts=replace(self.experts, other=other))
 
     def with_weights(self, weights: dict[str, Tensor]) -> WanModel:
         """Return the model with a new, plain transformer that uses these tensors."""
@@ -103,9 +188,11 @@ class WanModel:
         return replace(self, transformer=transformer)
 
     def save(self, folder: Path) -> None:
-        """Write a directory that `WanPipeline.from_pretrained` reads."""
-        with _without_progress_bars():
-            self._pipeline(self.prompts.tokenizer, self.prompts.encoder).save_pretrained(folder)
+        """Write a directory that diffusers' pipeline for this model reads."""
+        kind = self._pipeline_class(self.tasks[0])
+        parts = self._parts(self.tasks[0], None)
+        with _files.without_progress_bars():
+            kind(tokenizer=self.prompts.tokenizer, text_encoder=self.prompts.encoder, **parts).save_pretrained(folder)
 
     def sample(
         self,
@@ -119,84 +206,107 @@ class WanModel:
         steps: int = STEPS,
         guidance: float = GUIDANCE,
         on_step: Callable[[int, Tensor], None] = lambda step, latents: None,
+        image: Tensor | None = None,
+        shift: float | None = None,
+        low_noise_guidance: float | None = None,
     ) -> Tensor:
-        """Return frames (T, 3, H, W) on [-1, 1]. The transformer and the autoencoder must be on the device.
+        """Return frames (T, 3, H, W) on [-1, 1]. The networks must be ready, as after `prepare_for_sampling`.
+
+        Args:
+            image: the first frame, (1, 3, H, W) on [-1, 1].
+            shift: of the time steps; by default that of the model's scheduler.
 
         Raises:
-            SamplingError: the model cannot make this shape, or the memory does not suffice.
+            SamplingError: the model cannot make this video, or the memory does not suffice.
         """
-        if problem := why_not_frames(shape.frames):
-            raise SamplingError(f"{shape.frames} frames: {problem}")
-        if shape.height % self.size_multiple or shape.width % self.size_multiple:
-            raise SamplingError(f"{shape.width}x{shape.height}: both must be multiples of {self.size_multiple}")
+        task: Task = "text_to_video" if image is None else "image_to_video"
+        self._check_can_make(task, shape)
 
         def after_step(_pipeline: Any, step: int, _time: Tensor, tensors: dict[str, Tensor]) -> dict[str, Tensor]:
             on_step(step, tensors["latents"])
             return {}
 
-        pipeline = self._pipeline(None, None)
-        pipeline.set_progress_bar_config(disable=True)
+        given: dict[str, Any] = {"num_frames": shape.frames, "height": shape.height, "width": shape.width}
+        given |= {"num_inference_steps": steps, "guidance_scale": guidance, "callback_on_step_end": after_step}
+        if image is not None:
+            given["image"] = Image.fromarray(to_bytes(image)[0])
+        if self.experts is not None:
+            given["guidance_scale_2"] = low_noise_guidance
+        pipeline = self._sampling_pipeline(task, shift, device)
         try:
             wanted, unwanted = self.prompts([prompt, negative_prompt], device, text_dtype).split(1)
-            frames = pipeline(
-                prompt_embeds=wanted, negative_prompt_embeds=unwanted, num_frames=shape.frames, height=shape.height,
-                width=shape.width, num_inference_steps=steps, guidance_scale=guidance, output_type="pt",
-                generator=torch.Generator().manual_seed(seed), callback_on_step_end=after_step,
+            latents = pipeline(
+                prompt_embeds=wanted, negative_prompt_embeds=unwanted, output_type="latent",
+                generator=torch.Generator().manual_seed(seed), **given,
             ).frames[0]  # fmt: skip
+            frames = self.autoencoder.decode(self.autoencoder.unscaled(latents.transpose(0, 1).float()))
         except torch.OutOfMemoryError as error:
-            raise SamplingError("out of memory; use bfloat16, a smaller size or fewer frames") from error
+            raise SamplingError("out of memory; use bfloat16, --offload, a smaller size or fewer frames") from error
         if not frames.isfinite().all():
             raise SamplingError("the frames are not finite; use bfloat16 or float32, or a lower guidance")
-        return frames.float().cpu() * 2 - 1
+        return frames
 
-    def _pipeline(self, tokenizer: Any, text_encoder: Any) -> Any:
-        from diffusers import WanPipeline
+    def _check_can_make(self, task: Task, shape: ClipShape) -> None:
+        if task not in self.tasks:
+            needs = "needs an image" if task == "text_to_video" else "takes no image"
+            raise SamplingError(f"this Wan model {needs}: it is for {self.tasks[0].replace('_', '-')}")
+        if problem := why_not_frames(shape.frames):
+            raise SamplingError(f"{shape.frames} frames: {problem}")
+        if shape.height % self.size_multiple or shape.width % self.size_multiple:
+            raise SamplingError(f"{shape.width}x{shape.height}: both must be multiples of {self.size_multiple}")
+        config = self.transformer.config
+        most_frames = FRAMES_PER_LATENT * (config.rope_max_seq_len - 1) + 1
+        most_pixels = config.rope_max_seq_len * config.patch_size[-1] * self.autoencoder.factor
+        if shape.frames > most_frames or max(shape.height, shape.width) > most_pixels:
+            raise SamplingError(f"this model has positions for {most_frames} frames, and sides of {most_pixels} pixels")
 
-        return WanPipeline(
-            tokenizer, text_encoder, self.autoencoder.model, self.scheduler.from_config(self.scheduler.config),
-            self.transformer, expand_timesteps=self.expand_timesteps,
-        )  # fmt: skip
+    def _sampling_pipeline(self, task: Task, shift: float | None, device: torch.device) -> Any:
+        kind = self._pipeline_class(task)
+        # diffusers takes the device from the weights, which an offloaded transformer does not have.
+        on_device = type(kind.__name__, (kind,), {"_execution_device": device})
+        pipeline = on_device(tokenizer=None, text_encoder=None, **self._parts(task, shift))
+        pipeline.set_progress_bar_config(disable=True)
+        return pipeline
+
+    @staticmethod
+    def _pipeline_class(task: Task) -> Any:
+        from diffusers import WanImageToVideoPipeline, WanPipeline
+
+        return WanPipeline if task == "text_to_video" else WanImageToVideoPipeline
+
+    def _parts(self, task: Task, shift: float | None) -> dict[str, Any]:
+        """Return the arguments of the task's pipeline, but for the text encoder and its tokenizer."""
+        scheduling = dict(self.scheduler.config)
+        if shift is not None:
+            scheduling["flow_shift" if "flow_shift" in scheduling else "shift"] = shift
+            scheduling.pop("_use_default_values", None)  # `from_config` ignores the keys that this lists
+        parts = {"vae": self.autoencoder.model, "scheduler": self.scheduler.from_config(scheduling)}
+        parts |= {"transformer": self.transformer, "expand_timesteps": self.expand_timesteps}
+        if self.experts is not None:
+            assert self.experts.other is not None
+            parts[_files.TRANSFORMERS[self.experts.loaded]] = self.transformer
+            parts[_files.TRANSFORMERS[self.experts.others_name]] = self.experts.other
+            parts["boundary_ratio"] = self.experts.boundary
+        if task == "image_to_video" and self.image_encoder is not None:
+            parts |= {"image_processor": self.image_encoder.processor, "image_encoder": self.image_encoder.model}
+        return parts
 
 
-def dtype_of(precision: str) -> torch.dtype:
-    """Return the dtype of a run file's `bf16` or `fp32`."""
-    return torch.bfloat16 if precision == "bf16" else torch.float32
+def _experts(folder: Path, loaded: Expert) -> Experts | None:
+    boundary = boundary_of(folder)
+    return None if boundary is None else Experts(folder.absolute(), boundary, loaded)
 
 
-def _network(kind: Any, folder: Path, **options: Any) -> Any:
-    """Both libraries only warn of weights that a file lacks, and use random ones."""
-    with _reading(folder):
-        network, report = kind.from_pretrained(folder, use_safetensors=True, output_loading_info=True, **options)
-    if missing := sorted(report["missing_keys"]):
-        weights = plural(len(missing), "weight")
-        raise ModelDirectoryError(f"{folder} lacks {weights}, first {missing[0]}; download it again")
-    if hasattr(network, "register_to_config"):  # diffusers would write this path into a model that gets published
-        network.register_to_config(_name_or_path="")
-    return network
+def _prepare(transformer: Any, device: torch.device, loras: Sequence[tuple[str, float]], *, offload: bool) -> None:
+    from accelerate import cpu_offload
 
-
-@contextmanager
-def _reading(folder: Path) -> Iterator[Path]:
-    if not folder.is_dir():  # the libraries would take it for a name on the hub
-        raise ModelDirectoryError(f"{folder} is missing; download the whole model")
-    try:
-        with _without_progress_bars():
-            yield folder
-    except (OSError, ValueError, SafetensorError) as error:
-        raise ModelDirectoryError(f"{folder} cannot be read: {error}") from error
-
-
-@contextmanager
-def _without_progress_bars() -> Iterator[None]:
-    """Each rank would draw its own."""
-    from diffusers.utils import logging as of_diffusers
-    from transformers.utils import logging as of_transformers
-
-    showing = [library for library in (of_diffusers, of_transformers) if library.is_progress_bar_enabled()]
-    for library in showing:
-        library.disable_progress_bar()
-    try:
-        yield
-    finally:
-        for library in showing:
-            library.enable_progress_bar()
+    transformer.requires_grad_(False)
+    if not offload:
+        try:
+            transformer.to(device)
+        except torch.OutOfMemoryError as error:
+            raise SamplingError("the model does not fit the device; use bfloat16 or --offload") from error
+    for path, scale in loras:
+        merge_lora(transformer, Path(path), scale, device)
+    if offload:
+        cpu_offload(transformer, device)

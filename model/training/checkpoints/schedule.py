@@ -57,6 +57,10 @@ class SaveSchedule:
             self._since = time.monotonic()
             self._tolerating(lambda: self._write(not is_regular))
 
+    def finish(self) -> None:
+        """Wait for a save that is under way. Raises as `after_step`."""
+        self._tolerating(self._checkpoints.wait)
+
     def save_now(self) -> None:
         """Write a checkpoint that must succeed. Raises CheckpointProblem."""
         try:

@@ -31,6 +31,10 @@ class Interrupted(Exception):
     """The run was asked to stop and has saved."""
 
 
+class ValidationFailed(Exception):
+    """A validation video could not be made. The stage has saved, and resumes with a fresh network."""
+
+
 class KeepsFailing(Exception):
     """The run has used up its restarts without making progress."""
 

@@ -21,11 +21,12 @@ class MetricsFile:
 
     Attributes:
         interruptions: how many the lines tell of.
+        last_step: of the lines that were there.
     """
 
     def __init__(self, path: Path, first: int) -> None:
         self._path = path
-        self.interruptions = 0
+        self.interruptions = self.last_step = 0
         self._size = 0  # of the whole lines in the file
         self._waiting = bytearray()
         self._file: FileIO | None = None
@@ -55,7 +56,7 @@ class MetricsFile:
                 with suppress(ValueError):  # cut off when the run was killed
                     line = json.loads(text)
                     if line["step"] <= first and text.endswith(b"\n"):
-                        self._size = offset
+                        self._size, self.last_step = offset, line["step"]
                         self.interruptions += len(line.get(INTERRUPTIONS, ()))
 
     def _leave_old_file(self) -> None:

@@ -12,7 +12,6 @@ import logging
 import math
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from statistics import NormalDist
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -28,6 +27,7 @@ from model.training.family import as_family
 from model.training.launch.ranks import Ranks
 from model.training.reports.metrics import SigmaBuckets, with_progress
 from model.training.run_file.config import ComputeConfig, StageConfig
+from model.training.step.encoding import sigma_at
 from model.training.step.sharding import evaluating
 
 log = logging.getLogger("clipmill.train")
@@ -140,7 +140,7 @@ class HeldOutLoss:
 
     def _sigma(self, band: int, sample: TrainingSample) -> float:
         quantile = (band + STREAMS.draws(Purpose.SIGMA, sample.ordinal).uniform(_EDGE, 1 - _EDGE)) / BANDS
-        return math.exp(self._stage.p_mean + self._stage.p_std * NormalDist().inv_cdf(quantile))
+        return sigma_at(quantile, self._stage, self._family.sigma_range)
 
     def _gathered(self, mine: Any) -> list[Any]:
         everyone: list[Any] = [None] * self._ranks.world

@@ -73,6 +73,7 @@ class Metrics:
         folder.mkdir(parents=True, exist_ok=True)
         self.path = folder / METRICS
         self._file = MetricsFile(self.path, first)
+        self.last_step_before = self._file.last_step
         self._every, self._steps = every, steps
         self._timed_from: tuple[int, float] | None = None  # the first step of this attempt, and its end
         self._board: Any = None

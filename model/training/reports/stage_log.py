@@ -39,8 +39,17 @@ class StageLog:
 
     def step(self, step: int, values: dict[str, float], result: StepResult) -> None:
         """Write a step's lines, with what the run has lost so far."""
+        self.clips(step, result)
+        self.values(step, values)
+
+    def clips(self, step: int, result: StepResult) -> None:
+        """Write only the line of a step's clips."""
         check_current()
         self.batches.append(step, result.clips, result.losses, result.sigmas)
+
+    def values(self, step: int, values: dict[str, float]) -> None:
+        """Write only the line of a step's metrics."""
+        check_current()
         if self.attempt.history is not None:
             values = values | {"kept_time_fraction": self.attempt.history.kept_fraction()}
         self.metrics.step(step, values, self.attempt.interruptions())

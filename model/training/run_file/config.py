@@ -7,6 +7,7 @@ A run is a chain of stages, each starting from the weights of the last. The stag
 from __future__ import annotations
 
 from dataclasses import field, replace
+from pathlib import PurePath
 from typing import Any, Literal
 
 from pydantic import ConfigDict
@@ -15,6 +16,10 @@ from pydantic.dataclasses import dataclass
 STRICT = ConfigDict(extra="forbid", use_attribute_docstrings=True)
 
 Task = Literal["text_to_video", "image_to_video", "interpolation", "orbit"]
+
+Expert = Literal["high_noise", "low_noise"]
+EXPERTS: tuple[Expert, ...] = ("high_noise", "low_noise")
+"""The transformers of a model that has two, in the order in which sampling uses them."""
 
 FAMILIES = ("svd", "wan")
 """The model families that come with Clipmill."""
@@ -40,10 +45,17 @@ class LoraConfig:
     all_layers: bool = False
     """For SVD: adapt every linear layer and spatial convolution, to learn a look. Otherwise only the temporal attention
     is adapted, as for the paper's camera motions."""
+    start: str = ""
+    """An existing LoRA to train further, of at most this rank: a file, or a run's `lora` folder or saved step."""
 
-    def stored_fields(self) -> dict[str, float]:
-        """Return the keys as checkpoints and recipes name them. Earlier releases lack `all_layers`."""
-        return {"rank": self.rank, "alpha": self.alpha} | ({"all_layers": True} if self.all_layers else {})
+    def stored_fields(self) -> dict[str, Any]:
+        """Return the keys as checkpoints name them. Earlier releases lack the last two, and `start` may move."""
+        fields: dict[str, Any] = {"rank": self.rank, "alpha": self.alpha}
+        if self.all_layers:
+            fields["all_layers"] = True
+        if self.start:
+            fields["start"] = PurePath(self.start).name
+        return fields
 
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
@@ -166,6 +178,8 @@ class StageConfig:
     """Regular expression of the parameters that are trained; the rest is frozen."""
     lora: LoraConfig | None = None
     """Train adapters and freeze everything else."""
+    expert: Expert | None = None
+    """For Wan 2.2 A14B: the transformer that this stage trains, on its own range of noise."""
     learned_c_in: Literal["scale", "function"] | None = None
     """Learn a factor on c_in instead of using the published one alone. Later stages train it on."""
     data: StageDataConfig | None = None
@@ -277,6 +291,11 @@ class ComputeConfig:
     6 GiB, less than the step itself, and 16 take 23."""
     frozen_precision: Literal["fp32", "bf16"] = "fp32"
     """In which the frozen autoencoder and encoders compute. Their weights stay float32."""
+    fp8_base: bool = False
+    """For a LoRA of Wan on one rank: store the frozen weights in 8 bits. Several ranks shard them instead."""
+    cached_captions: int = 50_000
+    """For Wan: up to so many captions are encoded before training, into the output. With more, the text encoder stays
+    on the device."""
 
 
 def compute_of(compute: ComputeConfig, stage: StageConfig) -> ComputeConfig:
@@ -300,6 +319,8 @@ class SavingConfig:
     keep: int = 3
     """Newest checkpoints that are kept, beside the one with the lowest held-out loss. Those of `every_minutes` do not
     count: each is deleted once there are two newer ones."""
+    keep_loras: int = 20
+    """Saved steps of a LoRA that are kept ready to use, in the stage's `steps/`. Beyond that, they are thinned out."""
     asynchronous: bool = True
     """Write in the background during training."""
     validate_every: int = 1000
@@ -308,6 +329,18 @@ class SavingConfig:
     """Clips sampled each time, at least one per rank."""
     validation_steps: int = 25
     """Sampling steps of each."""
+    validation_prompts: tuple[str, ...] = ()
+    """Your own prompts, in place of the clips' captions. [trigger] stands for the stage's trigger word."""
+    validation_images: tuple[str, ...] = ()
+    """Your own first frames, in place of the clips'. Give one prompt for all of them, or one for each."""
+    validation_guidance: float | None = None
+    """For Wan. This key and the next three are the model's makers' unless they are set."""
+    validation_low_noise_guidance: float | None = None
+    """For the second of two experts; unset: `validation_guidance`, if that is set."""
+    validation_shift: float | None = None
+    """For Wan: the shift of the sampler's time steps."""
+    validation_negative_prompt: str | None = None
+    """For Wan: the text to guide away from."""
     held_out_every: int | None = None
     """Steps between held-out losses, besides the first and the last step; 0: none. Unset: as `validate_every`."""
     held_out_clips: int = 64

@@ -24,6 +24,7 @@ from curation.dataset.as_written import fault, fitted, shown
 from curation.plural import plural
 from model.data.shards import CAPTION_COLUMNS
 from model.data.subset import DECISION_FILE
+from model.training.run_file._fine_tuning_keys import unusable_key
 from model.training.run_file._sizes import impossible_size
 from model.training.run_file.config import (
     AUTO,
@@ -44,7 +45,7 @@ LEAST = {
     "compute.checkpointed_blocks": 0, "saving.trace_step": 1,
     "saving.every": 1, "saving.keep": 1, "saving.validate_every": 0, "saving.validation_clips": 1,
     "saving.validation_steps": 1, "saving.log_every": 1, "saving.held_out_every": 0, "saving.held_out_clips": 1,
-    "recovery.most_skipped": 1,
+    "saving.keep_loras": 0, "compute.cached_captions": 0, "recovery.most_skipped": 1,
 }  # fmt: skip
 """The least value of each whole number that is not a stage's."""
 
@@ -115,9 +116,13 @@ def from_anywhere(config: TrainConfig) -> TrainConfig:
     choices: Any = {
         name: place_if_there(getattr(model, name)) for name in ("start", "autoencoder", "text_encoder", "image_encoder")
     }
-    stages = tuple(replace(stage, data=stage.data and placed(stage.data)) for stage in config.stages)
-    output, data = place(config.output), placed(config.data)
-    return replace(config, output=output, data=data, stages=stages, model=replace(model, **choices))
+    stages = []
+    for stage in config.stages:
+        lora = stage.lora and replace(stage.lora, start=stage.lora.start and place(stage.lora.start))
+        stages.append(replace(stage, data=stage.data and placed(stage.data), lora=lora))
+    saving = replace(config.saving, validation_images=tuple(map(place, config.saving.validation_images)))
+    output, data, model = place(config.output), placed(config.data), replace(model, **choices)
+    return replace(config, output=output, data=data, stages=tuple(stages), model=model, saving=saving)
 
 
 def stage_called(config: TrainConfig, name: str) -> StageConfig:
@@ -280,7 +285,7 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
                 f"{config.compute.micro_batch}"
             )
         _check_compute(config, stage, f"{at}.compute" if stage.compute else f"{source}: compute")
-    if problem := impossible_size(config):
+    if problem := unusable_key(config) or impossible_size(config):
         raise ConfigError(f"{source}: {problem}")
 
 

@@ -26,6 +26,10 @@ KEYS: dict[str, Kind] = {
     **{f"{data}.{key}": "shards" for data in ("DataConfig", "StageDataConfig") for key in ("images", "validation")},
     **{f"ModelConfig.{key}": "weights" for key in ("start", "autoencoder", "text_encoder", "image_encoder")},
     "ModelConfig.family": "text",  # names code, so `check_family` has a rule of its own
+    "LoraConfig.start": "weights",
+    "SavingConfig.validation_images": "clips",
+    "SavingConfig.validation_prompts": "text",
+    "SavingConfig.validation_negative_prompt": "text",
     "SavingConfig.wandb": "server",
     "StageConfig.name": "text",  # follows a number in a folder's name, and has no slash
     "StageConfig.camera": "text",
@@ -65,9 +69,14 @@ def confined(config: TrainConfig, policy: InputPolicy, locate: Callable[[str], s
 
 
 def check_model_files(config: TrainConfig) -> None:
-    """Check the model's paths just before they are opened, which may be days after the start. Raises NotAllowed."""
+    """Check weights and images just before they are opened, which may be days after the start. Raises NotAllowed."""
     if policy := from_environment():
-        _Paths(policy, str).check_section(config.model, "model.")
+        paths = _Paths(policy, str)
+        paths.check_section(config.model, "model.")
+        paths.check_section(replace(config.saving, wandb=None), "saving.")
+        for number, stage in enumerate(config.stages):
+            if stage.lora is not None:
+                paths.check_section(stage.lora, f"stages.{number}.lora.")
 
 
 def check_family(name: str) -> None:
@@ -100,9 +109,10 @@ class _Paths:
             return self.check_section(value, f"{key}.")
         if isinstance(value, tuple):
             return tuple(self._check_value(each, kind, f"{key}.{number}") for number, each in enumerate(value))
-        if kind in (None, "text", "output") or value is None or (value == "" and kind in ("clips", "server")):
+        is_optional = kind in ("clips", "server") or key.endswith("lora.start")
+        if kind in (None, "text", "output") or value is None or (value == "" and is_optional):
             return value
-        if kind == "weights" and value in BUILT_IN[key.removeprefix("model.")]:
+        if kind == "weights" and value in BUILT_IN.get(key.removeprefix("model."), ()):
             return value
         try:
             if kind == "server":

@@ -103,6 +103,20 @@ class StageCosts(ABC):
         """The size of all gradients, in float32."""
         return 4 * self.trained_share * self.sizes.parameters
 
+    @property
+    def checkpoint_bytes(self) -> int:
+        """The size of a checkpoint: what is trained, its two moments, and its average if it has one."""
+        return int(self.gradient_bytes * (4 if self.stage.ema_decay else 3))
+
+    def host_bytes(self, compute: ComputeConfig, ranks: int) -> int:
+        """Return what a rank on a GPU holds on the host: all weights at its start, and later a checkpoint's copy."""
+        width = 2 if self.stage.lora is not None and compute.precision == "bf16" else 4
+        return max(width * self.sizes.parameters, self.checkpoint_bytes // ranks)
+
+    def cache_bytes(self, compute: ComputeConfig) -> int:
+        """Return the size of the encoded captions on the disk."""
+        return 0
+
 
 class WeightCosts(StageCosts):
     """The costs of any network, as far as its parameters tell them."""
@@ -129,6 +143,11 @@ class WeightCosts(StageCosts):
             self.sizes, compute, ranks, trained_share=self.trained_share, ema=ema, lora=lora
         )
         return MemoryEstimate(frozen=0, states=states, gathered=gathered, activations=0, recompute=0)
+
+
+def stores_fp8(compute: ComputeConfig, stage: StageConfig, ranks: int) -> bool:
+    """Return whether `compute.fp8_base` applies. Several ranks shard the frozen weights instead."""
+    return compute.fp8_base and stage.lora is not None and ranks == 1
 
 
 def sizes_of(network: nn.Module, blocks: Blocks) -> NetworkSizes:

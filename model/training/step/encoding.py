@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
+from statistics import NormalDist
 from typing import Any, Protocol
 
 import numpy as np
@@ -17,6 +19,10 @@ from model.data.randomness import Purpose, Streams
 from model.data.sample import TrainingSample, signed
 from model.data.transfer import Preparation
 from model.training.run_file.config import StageConfig
+
+SigmaRange = tuple[float, float]
+"""The lowest and the highest noise level."""
+_EDGE = 1e-12  # of the distribution, whose ends have no finite sigma
 
 
 class BatchEncoder(Preparation, Protocol):
@@ -82,10 +88,31 @@ def tensors_of(sample: TrainingSample, encoder: Preparation) -> dict[str, Tensor
     return {name: torch.from_numpy(array).to(encoder.device) for name, array in encoder.arrays(sample).items()}
 
 
-def noise_levels(samples: Sequence[TrainingSample], stage: StageConfig, streams: Streams) -> Tensor:
-    """Return each sample's sigma, (B,), from the stage's log-normal distribution."""
+def noise_levels(
+    samples: Sequence[TrainingSample], stage: StageConfig, streams: Streams, within: SigmaRange | None = None
+) -> Tensor:
+    """Return each sample's sigma, (B,), from the stage's log-normal distribution or from its part `within`."""
     normal = [streams.draws(Purpose.SIGMA, sample.ordinal).standard_normal() for sample in samples]
+    if within is not None:
+        return torch.tensor([sigma_at(NormalDist().cdf(each), stage, within) for each in normal])
     return (stage.p_mean + stage.p_std * torch.tensor(normal, dtype=torch.float32)).exp()
+
+
+def sigma_at(quantile: float, stage: StageConfig, within: SigmaRange | None = None) -> float:
+    """Return the sigma at a quantile of the stage's distribution, or of its part `within`."""
+    if within is None:
+        return math.exp(stage.p_mean + stage.p_std * NormalDist().inv_cdf(quantile))
+    sigma = math.exp(stage.p_mean)
+    if stage.p_std:
+        of_logs = NormalDist(stage.p_mean, stage.p_std)
+        low, high = (of_logs.cdf(math.log(end)) if end else 0.0 for end in within)
+        sigma = math.exp(of_logs.inv_cdf(min(max(low + quantile * (high - low), _EDGE), 1 - _EDGE)))
+    return min(max(sigma, within[0]), within[1])
+
+
+def dtype_of(precision: str) -> torch.dtype:
+    """Return the dtype of a run file's `bf16` or `fp32`."""
+    return torch.bfloat16 if precision == "bf16" else torch.float32
 
 
 @contextmanager

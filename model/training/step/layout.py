@@ -22,7 +22,7 @@ from functools import cached_property
 
 from curation.plural import plural
 from model.training.run_file.config import ComputeConfig, StageConfig, TrainConfig, auto_keys, compute_of, data_of
-from model.training.step.costs import MemoryEstimate, StageCosts
+from model.training.step.costs import MemoryEstimate, StageCosts, stores_fp8
 from model.training.step.hardware import Hardware
 
 ASSUMED_MFU = 0.4
@@ -125,6 +125,9 @@ class Layout:
         else:
             parts.append(f"checkpointed_blocks {compute.checkpointed_blocks} of {blocks}")
         parts += [f"encode_chunk {compute.encode_chunk}", f"workers {self.workers}"]
+        if compute.fp8_base and self.planner.workload.stage.lora is not None:
+            is_used = stores_fp8(compute, self.planner.workload.stage, self.planner.hardware.ranks)
+            parts.append("frozen weights in fp8" if is_used else "frozen weights sharded, and not in fp8")
         if compute.compile:
             parts.append("compiled")
         if self.idle_ranks:

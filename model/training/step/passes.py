@@ -10,12 +10,16 @@ from typing import Any
 import numpy as np
 import torch
 from torch import Tensor
+from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from model.data.buckets import Bucket
 from model.data.sample import TrainingSample
 from model.training.run_file.config_file import ConfigError
 from model.training.step.encoding import BatchEncoder
 from model.training.step.gradients import Gradients
+
+_ATTENTION_KERNELS = [SDPBackend.FLASH_ATTENTION, SDPBackend.EFFICIENT_ATTENTION, SDPBackend.MATH]
+"""Not cuDNN's, whose backward pass can give NaN (https://github.com/pytorch/pytorch/issues/196678)."""
 
 
 @dataclass
@@ -53,11 +57,12 @@ class Passes:
             waited_s += time.perf_counter() - asked
             batch = self.encoder(loaded)
             self.gradients.begin_micro_step(is_last=number == len(self.places))
-            each = self.losses_of(batch)
-            if each.shape != (len(loaded),):
-                raise ConfigError(f"model.family: `losses` gave {tuple(each.shape)}, not one loss for each sample")
             counted = int((places < self.global_batch).sum())  # padding comes last
-            (each[:counted].sum() / self.global_batch).backward()
+            with sdpa_kernel(_ATTENTION_KERNELS):  # the backward pass computes blocks again
+                each = self.losses_of(batch)
+                if each.shape != (len(loaded),):
+                    raise ConfigError(f"model.family: `losses` gave {tuple(each.shape)}, not one loss for each sample")
+                (each[:counted].sum() / self.global_batch).backward()
             self.gradients.end_micro_step()
             losses.append(each.detach())
             sigmas.append(batch.sigma)

@@ -138,8 +138,11 @@ def parallelize(
     reshard = reshards(network, compute, mesh)
     # True of the network's output, and harmless: nothing changes it in place.
     warnings.filterwarnings("ignore", message="FSDP2-wrapped module .* returned a view tensor")
+    in_fp8 = {p for p in network.parameters() if p.element_size() == 1}  # their layers convert them, and not FSDP2
+    for parameter in in_fp8:
+        parameter.data = parameter.data.to(mesh.device_type)
     shard = partial(
-        fully_shard, mesh=mesh, mp_policy=policy, reshard_after_forward=reshard, ignored_params=blocks.unused
+        fully_shard, mesh=mesh, mp_policy=policy, reshard_after_forward=reshard, ignored_params=blocks.unused | in_fp8
     )
     for unit in blocks.units:
         shard(list(unit) if len(unit) > 1 else unit[0])

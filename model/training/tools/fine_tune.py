@@ -16,6 +16,7 @@ import numpy as np
 import yaml
 
 from curation.dataset.storage import Storage
+from curation.dataset.trigger_word import has_trigger, with_placeholder_filled
 from model.data._splits import held_out_folders
 from model.data.buckets import nearest_size, sizes
 from model.data.photos import is_photo_folder
@@ -23,9 +24,10 @@ from model.data.shards import ShardError, find_shards
 from model.data.table import SampleTable
 from model.training.checkpoints.results import trained_as
 from model.training.family import FineTuning, family_class
-from model.training.run_file.config import FAMILIES, DataConfig, StageConfig
+from model.training.run_file.config import FAMILIES, DataConfig, StageConfig, Task
 from model.training.run_file.config_file import ConfigError, parse_config
 from model.training.run_file.data_sources import redirected_data
+from model.training.tools._expert_stages import lora_stages
 from model.training.tools._lengths import with_lengths
 from model.training.tools.recipe import (
     _PARTS,
@@ -38,14 +40,17 @@ from model.training.tools.recipe import (
     _fitted_frames,
     _missing,
 )
-from model.training.tools.trained_models import finished_model
+from model.training.tools.trained_models import model_and_loras
 
 # These are starting points, which no run on published weights has tuned.
 _EPOCHS, _FEWEST_STEPS, _MOST_STEPS = 10, 500, 5000
 _VALIDATIONS, _FEWEST_BETWEEN_VALIDATIONS = 10, 10  # in a run; steps
 _HELD_OUT_CLIPS = 8  # each costs four forward passes, and a step about three
 _SAME_ASPECT = 0.1  # relative difference; 16:9 clips keep the model's 832x480
-_COMMENTS_IF_SET = {"frame_buckets": "each shorter clip trains at the longest of these that it has, and photos at 1"}
+_COMMENTS_IF_SET = {
+    "frame_buckets": "each shorter clip trains at the longest of these that it has, and photos at 1",
+    "expert": "each stage trains one of the model's two transformers; delete a stage to train only the other",
+}
 _COMMENTS = {
     "frames": "the longest",
     "height": "",
@@ -63,15 +68,21 @@ _COMMENTS = {
 def fine_tune(
     dataset: str, start: str, *, decision: str | None = None, all_weights: bool = False, steps: int | None = None,
     global_batch: int = 1, photos: Sequence[str] = (), trigger_word: str = "", trigger_alone: bool = False,
+    task: str | None = None, prompts: Sequence[str] = (), images: Sequence[str] = (), lora: str | Sequence[str] = (),
+    expert: str | None = None,
 ) -> Recipe:  # fmt: skip
     """Return the run file.
 
     Args:
         dataset: the output of `clipmill curate`, or a folder of photos.
-        start: a model's folder, its name on the hub, or a run of our own.
+        start: a model's folder, its name on the hub, or a run of our own. A run's LoRAs are trained further.
         decision: default: the job's own.
         photos: folders to train on beside the clips.
         trigger_word, trigger_alone: the stage's keys.
+        task: for a model that has several. Default: its first, or image-to-video if there are `images`.
+        prompts, images: for validation videos.
+        lora: a LoRA to start from, or one for each expert.
+        expert: train only this one, of a model that has two.
 
     Raises:
         ConfigError, ModelDirectoryError: no dataset, no such decision, or no model that can be trained.
@@ -86,10 +97,15 @@ def fine_tune(
     else:
         name, to_export = _decision_and_missing(dataset, decision)
         exports = [f"{dataset.rstrip('/')}/shards/{name}"]
+    loras = [lora] if isinstance(lora, str) else list(lora)
     if os.path.exists(start):
-        start = str(finished_model(Path(start)))
+        folder_of_model, own_loras = model_and_loras(Path(start))
+        start, loras = str(folder_of_model), loras or own_loras
     family, usual = _recognized(start)
+    usual = replace(usual, saving=usual.saving | _own_validation(prompts, images, trigger_word, made.notes))
     stage = _usual_stage(usual, start, all_weights=all_weights)
+    stage = replace(stage, task=_task(usual, start, task, has_images=bool(images)))
+    stages_of = lora_stages(family_class(family), usual, loras, expert, all_weights=all_weights)
     stage = replace(stage, trigger_word=trigger_word, trigger_alone=trigger_alone, frame_buckets=(1,) if photos else ())
     if not os.path.exists(start):
         folder = start.rpartition("/")[2]
@@ -98,7 +114,8 @@ def fine_tune(
         start = folder
 
     model, shards = {"family": family, "start": start}, [*exports, *photos]
-    parse_config(_run_file(stage, usual, model, shards), f"--from {start}")  # refuses what this model cannot learn
+    draft = _run_file(stages_of(stage), usual, model, shards)
+    parse_config(draft, f"--from {start}")  # refuses what this model cannot learn
     of_model = {"motion": family_class(family).needs_motion, "resample": family_class(family).resamples}
     made.missing += to_export
     of_clips = f"; the clips are those of the decision {name}" if exports else ""
@@ -114,12 +131,36 @@ def fine_tune(
                 made.notes.append("the profile small writes drafts of captions; docs/captions.md has better models")
     steps = steps or max(1, stage.steps // global_batch)
     stage = replace(stage, steps=steps, global_batch=global_batch, warmup_steps=min(stage.warmup_steps, steps // 10))
-    made.text = _run_file(stage, usual, model, shards)
+    made.text = _run_file(stages_of(stage), usual, model, shards)
     if not to_export:
         _add_counts(made, usual.size_multiple, **of_model)
         if exports and not held_out_folders(exports):
             made.notes.append("for a held-out loss, decide with `--validation 10%`, and export again")
     return made
+
+
+def _task(usual: FineTuning, start: str, asked: str | None, *, has_images: bool) -> Task:
+    if asked is None:
+        return "image_to_video" if has_images and "image_to_video" in usual.tasks else usual.tasks[0]
+    for task in usual.tasks:
+        if task == asked.replace("-", "_"):
+            return task
+    tasks = " or ".join(usual.tasks).replace("_", "-")
+    raise ConfigError(f"--task {asked}: {start} is a model for {tasks}; docs/reference/wan.md lists the others")
+
+
+def _own_validation(
+    prompts: Sequence[str], images: Sequence[str], trigger_word: str, notes: list[str]
+) -> dict[str, list[str]]:
+    """Return the keys of `saving` for the user's own prompts and images."""
+    for image in images:
+        if not os.path.isfile(image):
+            raise ConfigError(f"--image {image}: no such file")
+    filled = [with_placeholder_filled(prompt, trigger_word) for prompt in prompts]
+    if trigger_word and filled and not any(has_trigger(prompt, trigger_word) for prompt in filled):
+        notes.append(f"no validation prompt has the trigger word {trigger_word}, so their videos may not show the LoRA")
+    keys = {"validation_prompts": list(prompts), "validation_images": list(images)}
+    return {key: value for key, value in keys.items() if value}
 
 
 def _has_only_photos(folder: str) -> bool:
@@ -201,14 +242,15 @@ def _most_common_shape(table: SampleTable, stage: StageConfig, multiple: int) ->
     return choices[int(clips.argmax())]
 
 
-def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shards: list[str]) -> str:
-    every = max(_FEWEST_BETWEEN_VALIDATIONS, stage.steps // _VALIDATIONS)
+def _run_file(stages: list[StageConfig], usual: FineTuning, model: dict[str, str], shards: list[str]) -> str:
+    every = max(_FEWEST_BETWEEN_VALIDATIONS, stages[0].steps // _VALIDATIONS)
+    saving = {"every": every, "validate_every": every, "validation_clips": 1, "held_out_clips": _HELD_OUT_CLIPS}
     head = {
-        "output": _unused(f"runs/{stage.name}"),
+        "output": _unused("runs/lora" if stages[0].lora else f"runs/{stages[0].name}"),
         "data": {"shards": shards, "bad_sample": "replace"},
         "model": model,
         "compute": {"frozen_precision": "bf16"},
-        "saving": {"every": every, "validate_every": every, "validation_clips": 1, "held_out_clips": _HELD_OUT_CLIPS},
+        "saving": saving | usual.saving,
     }
     lines = [
         "# clipmill train validate THIS.yaml    checks it against the clips and the memory",
@@ -216,17 +258,24 @@ def _run_file(stage: StageConfig, usual: FineTuning, model: dict[str, str], shar
         *_block(head),
         f"# The defaults follow {usual.source}.",
         "stages:",
-        f"  - name: {stage.name}",
     ]
-    defaults = asdict(StageConfig(name=stage.name))
-    values = asdict(stage) | {"lora": stage.lora and stage.lora.stored_fields()}
+    for stage in stages:
+        lines += _stage_lines(stage)
+    return "\n".join(lines) + "\n"
+
+
+def _stage_lines(stage: StageConfig) -> list[str]:
+    lines = [f"  - name: {stage.name}"]
+    defaults, values = asdict(StageConfig(name=stage.name)), asdict(stage)
+    if stage.lora is not None:
+        values["lora"] = {key: value for key, value in values["lora"].items() if value}
     for key, value in values.items():
         if value is not None and (key in _COMMENTS or key == "task" or value != defaults[key]):
             first, *rest = _block({key: list(value) if isinstance(value, tuple) else value})
             words = _COMMENTS.get(key) or _COMMENTS_IF_SET.get(key)
             comment = f"  # {words}" if words else ""
             lines += [f"    {first}{comment}", *(f"    {line}" for line in rest)]
-    return "\n".join(lines) + "\n"
+    return lines
 
 
 def _unused(folder: str) -> str:

@@ -33,7 +33,7 @@ from curation.dataset.storage import Storage
 from curation.plural import agreeing, plural
 from model._device import default_device
 from model.data.dataset import ClipDataset
-from model.data.latents import Autoencoder, autoencoder_hash, latent_mask, pack_latents, posterior
+from model.data.latents import autoencoder_hash, latent_mask, pack_latents, posterior
 from model.data.origins import datasets_of, latents_note
 from model.data.overlap import CLIP_DIGEST, clip_digest, video_of
 from model.data.randomness import Streams, ordinal_of
@@ -51,7 +51,7 @@ from model.data.shards import (
     scan_tar,
     write_index,
 )
-from model.training.family import starting_point
+from model.training.family import Family, starting_point
 from model.training.reports.held_out import fixed_reader, source_of
 from model.training.reports.metrics import with_progress
 from model.training.run_file.config import StageConfig, TrainConfig
@@ -132,7 +132,7 @@ def precompute(config: TrainConfig, stage_name: str | None, output: str, *, rank
         log.warning("%s: the sets of its mix go into one folder, which does not keep their weights", stage.name)
     folder = Path(output)
     _claim(folder, stage, data)
-    cache = _Cache(config, stage, model.autoencoder, device, (rank, world))
+    cache = _Cache(config, stage, model, device, (rank, world))
     reader = data.dataset.with_draws(Streams(config.seed, "latents"), random_crop=stage.crop == "random")
     cache.update(folder, data.selections, reader, f"{config.seed} {stage.crop}")
     of_clips = [data.held_out] if data.held_out and not data.held_out.table.shards_of_latents() else []
@@ -172,14 +172,14 @@ class _Cache:
         self,
         config: TrainConfig,
         stage: StageConfig,
-        autoencoder: Autoencoder,
+        family: Family,
         device: torch.device,
         rank_and_world: tuple[int, int],
     ) -> None:
         self.counts = Counter[str]()
         self._compute, self._stage, self._device = config.compute, stage, device
         self._rank, self._world = rank_and_world
-        self._autoencoder, self._hash = autoencoder, autoencoder_hash(autoencoder)
+        self._family, self._hash = family, autoencoder_hash(family.autoencoder)
 
     def update(self, folder: Path, sets: Sequence[Selection], reader: ClipDataset, draws: str) -> None:
         """Make the folder hold these clips. `draws` says how the reader chooses frames and crop."""
@@ -244,11 +244,11 @@ class _Cache:
         assert sample.frames is not None
         frames = signed(torch.from_numpy(sample.frames).to(self._device))
         with frozen(self._device, self._compute.frozen_precision):
-            mean, logvar = posterior(self._autoencoder, frames, chunk=self._compute.encode_chunk)
+            mean, logvar = posterior(self._family.autoencoder, frames, chunk=self._compute.encode_chunk)
+            condition = self._family.condition_latents(frames)
         self.counts["encoded"] += 1
-        latents = pack_latents(
-            mean, logvar, torch.from_numpy(sample.frames[[0, -1]]), sample.fps, latent_mask(sample, mean), len(frames)
-        )
+        ends = torch.from_numpy(sample.frames[[0, -1]])
+        latents = pack_latents(mean, logvar, ends, sample.fps, latent_mask(sample, mean), len(frames), condition)
         return latents, planned.meta | {"rate_fps": sample.fps}
 
 

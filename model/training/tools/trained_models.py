@@ -1,4 +1,4 @@
-"""The model that a folder stands for: a run, one of its stages, a stage's LoRA, or a checkpoint."""
+"""The model that a folder stands for: a run, one of its stages, a stage's LoRA, a saved step or a checkpoint."""
 
 from __future__ import annotations
 
@@ -13,11 +13,22 @@ from typing import NamedTuple
 
 import torch
 
-from model.training.checkpoints.manifest import MANIFEST, Manifest, compare_settings, parse_manifest, path_of, steps_in
+from curation.dataset.storage import Storage
+from curation.runs.steps import STEPS, saved_steps, step_folder
+from model.training._output import Folder, is_there
+from model.training.checkpoints.manifest import (
+    MANIFEST,
+    Manifest,
+    compare_settings,
+    newest_manifest,
+    parse_manifest,
+    path_of,
+    steps_in,
+)
 from model.training.checkpoints.model_files import weight_settings
 from model.training.checkpoints.results import LORA, MODEL, UNFINISHED, kind_of, trained_as
 from model.training.run import stage_folder
-from model.training.run_file.config import TrainConfig
+from model.training.run_file.config import StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError, load_config
 from model.training.tools.on_demand import export_checkpoint
 
@@ -32,7 +43,7 @@ class Trained(NamedTuple):
 
 
 class _Place(NamedTuple):
-    """A stage of a run. `step`: of a checkpoint, or None for the stage's result."""
+    """A stage of a run. `step`: of a checkpoint or a saved LoRA, or None for the stage's result."""
 
     config: TrainConfig
     number: int
@@ -53,14 +64,64 @@ def trained_model(path: Path) -> Iterator[Trained]:
         return
     config, number, step = place
     stage, folder = config.stages[number - 1], stage_folder(config, number)
-    trained = trained_as(folder) if step is None else parse_manifest(folder / "checkpoints", step)
+    is_saved = step in saved_steps(Storage(str(folder)))
+    if step is None or is_saved:  # the checkpoint of a saved LoRA may be gone
+        trained = trained_as(folder) or newest_manifest(folder / "checkpoints")
+    else:
+        trained = parse_manifest(folder / "checkpoints", step)
     if trained is not None and not os.path.exists(config.model.start):  # the run began in another folder
         config = replace(config, model=replace(config.model, start=trained.settings["model.start"]))
     with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:
         result = Path(str(folder / kind_of(stage)))
-        if step is not None:
+        if step is not None and is_saved:
+            result = Path(str(folder / step_folder(step)))
+        elif step is not None:
             result = _exported(config, stage.name, step, Path(scratch, "result"))
         yield Trained(result) if stage.lora is None else Trained(_base(config, number, trained), result)
+
+
+@contextmanager
+def trained_with_loras(path: Path) -> Iterator[tuple[Path, list[tuple[str, float]]]]:
+    """Provide `trained_model` with all LoRAs that sampling needs, at their scales: also the other expert's."""
+    with trained_model(path) as (model, lora):
+        loras: list[Folder | None] = [lora]
+        if (place := _place(path)) is not None:
+            loras.append(other_experts_lora(place.config, place.config.stages[place.number - 1]))
+        yield model, [(str(each), 1.0) for each in loras if each is not None]
+
+
+def other_experts_lora(config: TrainConfig, stage: StageConfig, *, or_start: bool = False) -> Folder | None:
+    """Return the newest LoRA that the run has for the expert which this stage does not train.
+
+    Args:
+        or_start: if there is none yet, return the LoRA from which that expert will start.
+    """
+    others = [(number, each) for number, each in enumerate(config.stages, start=1) if each.expert != stage.expert]
+    for number, other in reversed(others):
+        folder = stage_folder(config, number)
+        if is_there(folder / LORA) and not is_there(folder / UNFINISHED):
+            return folder / LORA
+        if steps := saved_steps(Storage(str(folder))):
+            return folder / step_folder(steps[-1])
+        if or_start and other.lora is not None and other.lora.start:
+            return Path(other.lora.start)
+    return None
+
+
+def model_and_loras(path: Path) -> tuple[Path, list[str]]:
+    """Return the model directory that a path stands for and its LoRAs, to start another run from.
+
+    Raises:
+        ConfigError: it stands for a checkpoint, which must be exported first.
+    """
+    place = _place(path)
+    if place is None or place.config.stages[place.number - 1].lora is None:
+        return finished_model(path), []
+    folder = stage_folder(place.config, place.number)
+    if place.step is not None and place.step not in saved_steps(Storage(str(folder))):
+        raise ConfigError(f"{path} has no LoRA of step {place.step}; name a folder in {folder / STEPS}")
+    with trained_with_loras(path) as (model, loras):
+        return model, [lora for lora, _ in loras]
 
 
 def finished_model(path: Path) -> Path:
@@ -69,7 +130,7 @@ def finished_model(path: Path) -> Path:
     if place is None:
         return path
     if place.config.stages[place.number - 1].lora is not None:
-        raise ConfigError(f"{path} is a LoRA; name the model that it was trained on, or raise `steps` to train it on")
+        raise ConfigError(f"{path} is a LoRA; name the model that it was trained on, and give the LoRA as `lora.start`")
     if place.step is not None:
         raise ConfigError(f"{path} has no finished model; `clipmill train export` makes one of a checkpoint")
     return Path(str(stage_folder(place.config, place.number) / MODEL))
@@ -89,9 +150,11 @@ def _place(path: Path) -> _Place | None:
     if path.parent.name == "checkpoints" and (path / MANIFEST).is_file():
         step = next(each for each in steps_in(path.parent) if path_of(path.parent, each) == path)
         path = path.parents[1]
+    elif path.parent.name == STEPS and path.is_dir() and path.name.removeprefix("step-").isdecimal():
+        step, path = int(path.name.removeprefix("step-")), path.parents[1]
     elif path.name == LORA and (path.parent / "result.json").is_file():
         path = path.parent
-    is_stage = any((path / name).exists() for name in ("checkpoints", "result.json"))
+    is_stage = any((path / name).exists() for name in ("checkpoints", "result.json", STEPS))
     run = path.parent if is_stage else path
     if not (run / "config.yaml").is_file() or not any(run.glob("01-*")):
         return None

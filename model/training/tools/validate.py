@@ -11,15 +11,18 @@ from curation.machine import cpu_count
 from curation.plural import agreeing, plural
 from model._device import available_memory, default_device
 from model.data.shards import DataError
-from model.training.family import Family, starting_point
+from model.training.checkpoints.manifest import steps_in
+from model.training.family import Family, add_adapters, starting_point
 from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.weights_and_biases import check_wandb
-from model.training.run import NO_HELD_OUT_LOSS, check_trainable, checked_data, checked_layout
+from model.training.run import NO_HELD_OUT_LOSS, check_trainable, checked_data, checked_layout, stage_folder
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError, check_ranks
 from model.training.step.hardware import H100_TFLOPS, Hardware, even_nodes
+from model.training.tools.resources import disk_bytes, disk_line, host_line, space_warning
 from model.training.tools.sample_check import SAMPLE_CLIPS, SampleCheck
+from model.training.validation import own_samples
 
 _GPUS_PER_NODE, _CORES_PER_GPU = 8, 12  # of a usual node of H100s
 
@@ -49,7 +52,8 @@ def validate(
     free = hardware.memory
     previous: Family | None = None
     sample_check = SampleCheck(config, ranks, None if every_clip else SAMPLE_CLIPS)
-    for stage in config.stages:
+    written = 0
+    for number, stage in enumerate(config.stages, start=1):
         check_ranks(config, stage, ranks)
         try:
             model = starting_point(config, stage, previous)
@@ -57,6 +61,8 @@ def validate(
             raise ConfigError(f"stage {stage.name}: {error}") from error
         check_trainable(stage, model)
         data = checked_data(config, stage, model)
+        model.adapt_to(data)
+        own_samples(config.saving, stage, data)
         layout = checked_layout(config, stage, model, hardware, data.buckets)
         tokens = model.caption_tokens if stage.task == "text_to_video" else None
         try:
@@ -71,6 +77,8 @@ def validate(
             f"{stage.name}: {data.summary}; {steps} {epochs:.1f} epochs; "
             f"{parameters / 1e6:,.1f} M parameters; about {layout.memory} per rank of {free / 2**30:.1f} GiB"
         )
+        on_disk = disk_bytes(config, layout)
+        written += sum(on_disk.values())
         notes = [f"layout: {layout}", data.advice, *data.warnings]
         if hardware.has_gpus and not quick:
             encoder = model.encoder(stage, data.streams, torch.device("cpu"), config.compute)
@@ -90,9 +98,14 @@ def validate(
             notes.append(f"{plural(replaced, 'sample')} cannot be read, and will be replaced")
         if config.saving.held_out_interval:
             notes.append(f"held out: {data.held_out}" if data.held_out else NO_HELD_OUT_LOSS)
+        notes += [host_line(layout) if hardware.has_gpus else "", disk_line(on_disk)]
         yield from (f"{stage.name}: {note}" for note in notes if note)
         if stage.lora is None:
             previous = model
+        elif stage.lora.start:
+            add_adapters(model, stage, is_resumed=bool(steps_in(stage_folder(config, number) / "checkpoints")))
+    if warning := space_warning(config, written):
+        yield warning
 
 
 def described_hardware(

@@ -8,6 +8,7 @@ from pathlib import Path
 import av
 import pytest
 from click.testing import CliRunner
+from PIL import Image
 
 from model.commands.sample import sample
 from model.commands.train import train
@@ -69,7 +70,8 @@ def test_a_lora_of_wan_is_fitted_to_the_clips_and_sampled_from_its_run_and_its_c
     for folder in ("runs/lora", lora, "runs/lora/01-lora/checkpoints/step-00000002"):
         assert video("--model", folder) == trained
     assert video("--model", "runs/lora/01-lora/checkpoints/step-00000001") != trained
-    assert "is a LoRA" in recipe("--from", "runs/lora").stderr
+    further = parse_config(recipe("--from", "runs/lora").stdout)
+    assert (further.model.start, further.stages[0].lora.start) == ("base", str(tmp_path / lora))
 
     shutil.rmtree("base")
     refused = ["text-to-video", "--prompt", "a dog", "--model", "runs/lora"]
@@ -88,6 +90,39 @@ def test_a_run_of_all_of_svds_weights_is_the_start_of_a_lora():
     assert any("spatial_res_block.conv1" in key for key in read_lora(lora)[1])
     assert "`all-weights/01-all-weights/model`" in (lora / "README.md").read_text()
     assert parse_config(recipe("--from", "base").stdout).output == "runs/lora-2"
+
+
+@pytest.mark.parametrize(
+    ("name", "task", "stages", "guidance", "shift"),
+    [
+        ("Wan2.1-T2V-1.3B", "text_to_video", ["lora"], 6, 8),
+        ("Wan2.1-T2V-14B", "text_to_video", ["lora"], 5, 5),
+        ("Wan2.1-I2V-14B-480P", "image_to_video", ["lora"], 5, 3),
+        ("Wan2.1-I2V-14B-720P", "image_to_video", ["lora"], 5, 5),
+        ("Wan2.2-TI2V-5B", "text_to_video", ["lora"], 5, 5),
+        ("Wan2.2-T2V-A14B", "text_to_video", ["high-noise", "low-noise"], 4, 12),
+        ("Wan2.2-I2V-A14B", "image_to_video", ["high-noise", "low-noise"], 3.5, 5),
+    ],
+)
+def test_each_published_wan_is_recognized_with_its_makers_settings(name, task, stages, guidance, shift):
+    config = parse_config(recipe("--from", f"Wan-AI/{name}-Diffusers").stdout)
+    assert [(stage.name, stage.task) for stage in config.stages] == [(each, task) for each in stages]
+    assert (config.saving.validation_guidance, config.saving.validation_shift) == (guidance, shift)
+
+
+def test_the_recipe_takes_a_task_an_expert_and_ones_own_prompts_and_images(wan_of):
+    Image.new("RGB", (40, 30)).save("photo.png")
+    own = ("--image", "photo.png", "--prompt", "a cat: jumping", "--trigger-word", "zq")
+    done = recipe("--from", wan_of("2.2"), *own)
+    config = parse_config(done.stdout)
+    assert config.stages[0].task == "image_to_video"
+    assert (config.saving.validation_prompts, config.saving.validation_images) == (("a cat: jumping",), ("photo.png",))
+    assert "no validation prompt has the trigger word" in done.stderr
+    assert parse_config(recipe("--from", wan_of("2.2"), "--task", "image-to-video").stdout).stages == (
+        replace(config.stages[0], trigger_word=""),
+    )
+    (stage,) = parse_config(recipe("--from", wan_of("A14B"), "--expert", "low-noise").stdout).stages
+    assert stage.expert == "low_noise"
 
 
 @pytest.mark.parametrize("size", [(64, 64), (112, 64), (48, 64)])
@@ -147,7 +182,13 @@ def test_what_is_missing_is_named_with_its_commands():
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ("--from Wan-AI/Wan2.2-T2V-A14B-Diffusers", "A14B-Diffusers is neither"),
+        ("--from Wan-AI/Wan2.1-VACE-14B-diffusers", "VACE-14B-diffusers is none of"),
+        ("--from Wan-AI/Wan2.1-T2V-14B-Diffusers --task image-to-video", "is a model for text-to-video"),
+        ("--from Wan-AI/Wan2.1-T2V-14B-Diffusers --expert low-noise", "only one network"),
+        ("--from Wan-AI/Wan2.1-T2V-14B-Diffusers --lora nothing", "nothing is missing"),
+        ("--from Wan-AI/Wan2.1-I2V-14B-480P-Diffusers --image nothing.jpg", "no such file"),
+        ("--from Wan-AI/Wan2.2-T2V-A14B-Diffusers --all-weights", "only as LoRAs"),
+        ("--prompt cats", "goes with --from"),
         ("--from nothing", "is no folder"),
         ("--from dataset", "holds no model"),
         ("--from dataset --finetune other", "no decision 'other'"),

@@ -1,7 +1,6 @@
 """Wan trains, resumes and exports. These are tiny models of its real classes, with random weights."""
 
 import json
-import re
 import shutil
 import signal
 from dataclasses import replace
@@ -14,25 +13,20 @@ from click.testing import CliRunner
 from safetensors.torch import load_file, save_file
 from torch._dynamo.utils import counters
 
-from curation.weights.unfilled import Unfilled
 from model.commands.evaluate import evaluate
 from model.commands.for_service import answer
 from model.commands.sample import sample as sample_command
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample
 from model.errors import ModelDirectoryError
-from model.families.wan.autoencoder import WanAutoencoder
 from model.families.wan.directory import ClipShape
-from model.families.wan.family import Wan
 from model.families.wan.lora import merge_lora
 from model.families.wan.model import WanModel
-from model.families.wan.prompts import Prompts
 from model.tasks.lora_files import DIFFUSERS_FILE, LoraError
 from model.training.checkpoints.checkpoint import steps_in
 from model.training.family import starting_point
-from model.training.run import checked_layout, run
+from model.training.run import run
 from model.training.run_file.config_file import ConfigError, render
-from model.training.step.hardware import H100_TFLOPS, Hardware
 from model.training.step.sharding import parallelize
 from model.training.tools.precompute import precompute
 from model.training.tools.preview import preview
@@ -43,10 +37,6 @@ from tests.model.training.training_configs import written
 from tests.model.training.training_runs import finish, same_bits, signal_when, start
 from tests.model.training.training_shards import clip, write_shard
 
-NEWER_AUTOENCODER = {
-    "base_dim": 160, "decoder_base_dim": 256, "z_dim": 48, "is_residual": True, "in_channels": 12, "out_channels": 12,
-    "patch_size": 2, "scale_factor_spatial": 16,
-}  # fmt: skip
 CPU = torch.device("cpu")
 LORA = "name: a, steps: 3, lora: {rank: 4, alpha: 8}"
 
@@ -60,39 +50,13 @@ def ours(model: WanModel) -> torch.Tensor:
     return model.sample("a square", ClipShape(5, 32, 64, 8), device=CPU, text_dtype=torch.float32, seed=3, steps=3)
 
 
-def of_diffusers(folder: Path, lora: Path | None = None) -> torch.Tensor:
+def of_diffusers(folder: Path) -> torch.Tensor:
     from diffusers import WanPipeline
 
     pipeline = WanPipeline.from_pretrained(folder)
-    if lora is not None:
-        pipeline.load_lora_weights(lora, weight_name=DIFFUSERS_FILE)
     shape = {"num_frames": 5, "height": 32, "width": 64}
     generator = torch.Generator().manual_seed(3)
     return pipeline("a square", **shape, num_inference_steps=3, generator=generator, output_type="pt").frames[0] * 2 - 1
-
-
-@pytest.mark.parametrize("version", ["wan", "newer_wan"])
-def test_a_lora_samples_in_diffusers_as_it_does_here_and_as_it_was_validated(
-    tmp_path, shards, request, monkeypatch, version
-):
-    folder, validated, sample = request.getfixturevalue(version), [], WanModel.sample
-
-    def sample_and_note(model, *args, **options):
-        monkeypatch.undo()
-        validated.append(ours(model))
-        return sample(model, *args, **options)
-
-    monkeypatch.setattr(WanModel, "sample", sample_and_note)
-    lora = run(wan_run(tmp_path, shards, folder, LORA, validate=3))
-    model = WanModel.load(folder)
-    without = ours(model)
-    merge_lora(model.transformer, lora)
-    torch.testing.assert_close(ours(model), of_diffusers(folder, lora), atol=1e-4, rtol=0)
-    torch.testing.assert_close(ours(model), validated[0], atol=1e-4, rtol=0)
-    assert (ours(model) - without).abs().max() > 1e-2
-    assert list(tmp_path.glob("01-a/samples/*.mp4"))
-    of_comfyui = r"diffusion_model\.blocks\.[01]\.((self|cross)_attn\.[qkvo]|ffn\.[02])\.lora_[AB]\.weight"
-    assert sum(bool(re.fullmatch(of_comfyui, key)) for key in load_file(lora / DIFFUSERS_FILE)) == 2 * 10 * 2
 
 
 def test_all_weights_and_then_a_lora_train_in_bfloat16_and_load_in_diffusers(tmp_path, shards, wan):
@@ -251,10 +215,10 @@ def test_clips_need_no_motion_score_and_a_gpus_layout_is_chosen(tmp_path, wan):
 @pytest.mark.parametrize(
     ("file", "changes", "message"),
     [
-        ("model_index.json", {"transformer_2": ["diffusers", "WanTransformer3DModel"]}, "A14B.*clipmill export"),
+        ("model_index.json", {"transformer_2": ["diffusers", "WanTransformer3DModel"]}, "no boundary_ratio"),
         ("model_index.json", {"_class_name": "WanVACEPipeline"}, "a WanVACEPipeline.*clipmill export"),
-        ("transformer/config.json", {"image_dim": 1280}, "I2V.*clipmill export"),
-        ("transformer/config.json", {"num_attention_heads": 40, "attention_head_dim": 128}, "T2V-14B.*clipmill export"),
+        ("transformer/config.json", {"pos_embed_seq_len": 514}, "FLF2V.*clipmill export"),
+        ("transformer/config.json", {"in_channels": 48}, "48 input channels.*clipmill export"),
         ("text_encoder/config.json", {"num_layers": 2}, "text_encoder lacks"),
         ("scheduler/scheduler_config.json", {"_class_name": "DiffusionPipeline"}, "known: UniPC"),
     ],
@@ -271,6 +235,7 @@ def test_other_and_incomplete_models_are_refused_by_name(tmp_path, wan, file, ch
     [
         ({"frames": 8}, {}, "frames: 8; .* 5 or 9"),
         ({"task": "image_to_video"}, {}, "only `task: text_to_video`"),
+        ({"expert": "low_noise"}, {}, "this model has one transformer"),
         ({"height": 24}, {}, "multiples of 16"),
         ({}, {"autoencoder": "haar"}, "model.autoencoder: Wan takes"),
         ({}, {"family": "svd"}, "add `family: wan`"),
@@ -310,36 +275,6 @@ def test_the_command_samples_wan_and_refuses_the_options_of_svd(tmp_path, wan):
     assert (tmp_path / "dog.mp4").read_bytes() == (tmp_path / "many/one.mp4").read_bytes()
     assert "--motion-bucket is for SVD" in sampled(*dog, "--motion-bucket", 127)
     assert "such as 5 or 9" in sampled(*dog, "--frames", 6)
-    assert "is a Wan model" in sampled("image-to-video", "--image", tmp_path / "list.csv")
-
-
-@pytest.mark.parametrize(
-    ("network", "stage", "ranks", "card_gb"),
-    [
-        ({"num_attention_heads": 12, "ffn_dim": 8960}, {"frames": 81, "height": 480, "width": 832}, 1, 24),
-        (
-            {"num_attention_heads": 24, "ffn_dim": 14336, "in_channels": 48, "out_channels": 48},
-            {"frames": 121, "height": 704, "width": 1280, "lora": None, "global_batch": 8, "ema_decay": 0.999}, 8, 80,
-        ),
-    ],
-    ids=["a LoRA of 1.3 B", "all weights of 5 B"],
-)  # fmt: skip
-def test_the_published_sizes_are_estimated_to_fit(tmp_path, network, stage, ranks, card_gb):
-    """`pytest -s` prints the estimates."""
-    from diffusers import AutoencoderKLWan, WanTransformer3DModel
-    from transformers import UMT5Config, UMT5EncoderModel
-
-    text = UMT5Config(vocab_size=256384, d_model=4096, d_ff=10240, num_layers=24, num_heads=64)
-    with torch.device("meta"), Unfilled():
-        autoencoder = AutoencoderKLWan(**(NEWER_AUTOENCODER if ranks > 1 else {}))
-        transformer = WanTransformer3DModel(num_layers=30, **network)
-        model = WanModel(transformer, WanAutoencoder(autoencoder), Prompts(None, UMT5EncoderModel(text)), None, False)
-    config = wan_run(
-        tmp_path, tmp_path, tmp_path, "name: a, ema_decay: 0, lora: {rank: 32}", compute="frozen_precision: bf16"
-    )
-    stage = replace(config.stages[0], **{"global_batch": 1} | stage)
-    hardware = Hardware((ranks,), card_gb * 10**9, 12, H100_TFLOPS)
-    layout = checked_layout(config, stage, Wan(model), hardware)
-    parameters = [sum(p.numel() for p in each.parameters()) for each in (transformer, model.prompts.encoder)]
-    print(f"{parameters} parameters; {layout}; {layout.memory}; {layout.planner.workload.sample_flops:.3g} FLOP")
-    assert layout.memory.total < 0.8 * hardware.memory
+    assert "positions for 125 frames" in sampled(*dog, "--frames", 129)
+    assert "needs a model with two experts" in sampled(*dog, "--low-noise-guidance", 2)
+    assert "is a Wan model for text-to-video" in sampled("image-to-video", "--image", tmp_path / "list.csv")

@@ -93,11 +93,12 @@ def test_sampling_on_the_way_changes_no_update(tmp_path: Path, shards: Path) -> 
     assert losses[0] == losses[1]
 
 
-def test_a_model_that_cannot_be_sampled_on_the_way_is_one_line(tmp_path: Path, shards: Path) -> None:
+def test_a_model_that_cannot_be_sampled_on_the_way_is_one_line(tmp_path: Path, shards: Path, caplog) -> None:
     config = small_run(tmp_path / "run", shards, f"preset: image-to-video-320, learning_rate: 1e30, {FEW}", validate=1)
-    found = CliRunner().invoke(command, [written(tmp_path, config)])
-    assert "Error: step 1 of image-to-video-320 cannot be sampled for validation: the network prod" in found.output
-    assert "validate_every: 0" in found.output
+    CliRunner().invoke(command, [written(tmp_path, config)])
+    assert "step 1 of image-to-video-320 cannot be sampled for validation (video 1): the network prod" in caplog.text
+    assert "validate_every: 0" in caplog.text
+    assert "Traceback" not in caplog.text
 
 
 def test_numbers_reach_tensorboard(tmp_path: Path) -> None:

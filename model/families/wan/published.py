@@ -1,0 +1,105 @@
+"""The published models of Wan, and how their makers sample them.
+
+The settings are those of the repositories Wan-Video/Wan2.1 and Wan-Video/Wan2.2.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from model.families.wan._clip_shape import ClipShape
+from model.training.run_file.config import Task
+
+NEGATIVE_PROMPT = (
+    "色调艳丽，过曝，静态，细节模糊不清，字幕，风格，作品，画作，画面，静止，整体发灰，最差质量，低质量，"
+    "JPEG压缩残留，丑陋的，残缺的，多余的手指，画得不好的手部，画得不好的脸部，畸形的，毁容的，"
+    "形态畸形的肢体，手指融合，静止不动的画面，杂乱的背景，三条腿，背景人很多，倒着走"
+)
+"""Wan's own (Apache-2.0). It names garish colors, overexposure, stillness, blur, subtitles and deformed bodies."""
+_WIDEST_SMALL = 3072  # the transformer of 5 B; those of 14 B have 5120 channels
+
+
+@dataclass(frozen=True)
+class SamplerSettings:
+    """How a video is sampled. The fields are arguments of `WanModel.sample`."""
+
+    steps: int
+    guidance: float
+    shift: float
+    low_noise_guidance: float | None = None
+    """For the second of two experts. None means `guidance`."""
+    negative_prompt: str = NEGATIVE_PROMPT
+
+    def overridden(self, **given: Any) -> SamplerSettings:
+        """Return the settings with those given that are not None. A guidance alone counts for both experts."""
+        changes = {name: value for name, value in given.items() if value is not None}
+        if "guidance" in changes:
+            changes.setdefault("low_noise_guidance", None)
+        return replace(self, **changes)
+
+
+@dataclass(frozen=True)
+class Published:
+    """One model on the hub."""
+
+    name: str
+    tasks: tuple[Task, ...]
+    shape: ClipShape
+    sampler: SamplerSettings
+    has_experts: bool = False
+    size_multiple: int = 16
+
+    @property
+    def repository(self) -> str:
+        """Return its name on the hub, in diffusers' layout."""
+        return f"Wan-AI/{self.name}-Diffusers"
+
+    def download(self) -> str:
+        """Return the command that fetches it."""
+        return f"hf download {self.repository} --local-dir {self.name}"
+
+
+_TEXT: tuple[Task, ...] = ("text_to_video",)
+_IMAGE: tuple[Task, ...] = ("image_to_video",)
+_AT_480P, _AT_720P = ClipShape(81, 480, 832, 16.0), ClipShape(81, 720, 1280, 16.0)
+T2V_SMALL = Published("Wan2.1-T2V-1.3B", _TEXT, _AT_480P, SamplerSettings(steps=50, guidance=6.0, shift=8.0))
+_T2V_LARGE = Published("Wan2.1-T2V-14B", _TEXT, _AT_480P, SamplerSettings(steps=50, guidance=5.0, shift=5.0))
+_I2V_480P = Published("Wan2.1-I2V-14B-480P", _IMAGE, _AT_480P, SamplerSettings(steps=40, guidance=5.0, shift=3.0))
+_I2V_720P = Published("Wan2.1-I2V-14B-720P", _IMAGE, _AT_720P, SamplerSettings(steps=40, guidance=5.0, shift=5.0))
+TI2V = Published(
+    "Wan2.2-TI2V-5B",
+    _TEXT + _IMAGE,
+    ClipShape(121, 704, 1280, 24.0),
+    SamplerSettings(steps=50, guidance=5.0, shift=5.0),
+    size_multiple=32,
+)
+_T2V_EXPERTS = Published(
+    "Wan2.2-T2V-A14B",
+    _TEXT,
+    _AT_480P,
+    SamplerSettings(steps=40, guidance=4.0, shift=12.0, low_noise_guidance=3.0),
+    has_experts=True,
+)
+_I2V_EXPERTS = Published(
+    "Wan2.2-I2V-A14B", _IMAGE, _AT_480P, SamplerSettings(steps=40, guidance=3.5, shift=5.0), has_experts=True
+)
+PUBLISHED = (T2V_SMALL, _T2V_LARGE, _I2V_480P, _I2V_720P, TI2V, _T2V_EXPERTS, _I2V_EXPERTS)
+
+
+def built_like(network: Mapping[str, Any], *, is_ti2v: bool, has_experts: bool, name: str = "") -> Published:
+    """Return the published model that a transformer's configuration resembles, whatever its size.
+
+    Args:
+        name: of its folder or file. Nothing else tells the model for 720p from that for 480p.
+    """
+    if is_ti2v:
+        return TI2V
+    reads_image = network["in_channels"] != network["out_channels"]
+    if has_experts:
+        return _I2V_EXPERTS if reads_image else _T2V_EXPERTS
+    if reads_image:
+        return _I2V_720P if "720" in name else _I2V_480P
+    is_large = network["num_attention_heads"] * network["attention_head_dim"] > _WIDEST_SMALL
+    return _T2V_LARGE if is_large else T2V_SMALL

@@ -1,0 +1,113 @@
+"""Wan's transformer as one file, as ComfyUI keeps it.
+
+Such a file has neither the autoencoder nor the text encoder, and diffusers would ask the hub for its configuration.
+So it becomes a model directory, with all else from the published model that it was made of.
+"""
+
+import os
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+import torch
+from safetensors import SafetensorError, safe_open
+
+from model.errors import ModelDirectoryError
+from model.families.wan._files import TRANSFORMERS, without_progress_bars
+from model.families.wan.directory import INDEX, boundary_of, check_covered, not_covered
+from model.families.wan.lora import expert_in_name
+from model.families.wan.published import Published, built_like
+
+_PREFIX = "model.diffusion_model."
+_PATCHES, _HEAD = "patch_embedding.weight", "head.modulation"
+_TI2V_CHANNELS, _CHANNELS = 48, 16  # of the latents
+_OTHER_KINDS = {"vace_blocks.": "Wan VACE", "face_adapter.": "Wan Animate", "audio_injector.": "Wan S2V"}
+
+
+def is_wan_file(path: Path) -> bool:
+    """Return whether this is a safetensors file with a transformer under Wan's own names."""
+    return {_PATCHES, _HEAD} <= _shapes(path).keys()
+
+
+def refuse_single_file(path: Path) -> None:
+    """Raise ModelDirectoryError, with the way out, if the path is such a file."""
+    if not is_wan_file(path):
+        return
+    published = _published(path)
+    message = f"{path} is only the transformer of a model like {published.name}. Get all of it: {published.download()}"
+    if not _is_scaled(path):
+        message += f"\nTo use this file's weights: clipmill sample convert {path} mine --base {published.name}"
+    raise ModelDirectoryError(message)
+
+
+def convert_file(path: Path, base: Path, target: Path, dtype: torch.dtype) -> None:
+    """Write a model directory that is `base` with this transformer. Raises ModelDirectoryError."""
+    from diffusers import WanTransformer3DModel
+
+    check_covered(base)
+    if _is_scaled(path):
+        raise ModelDirectoryError(f"{path} has scaled fp8 weights, which diffusers cannot read; take the one in fp16")
+    if target.exists():
+        raise ModelDirectoryError(f"{target} exists; choose another folder")
+    expert = "high_noise" if boundary_of(base) is None else expert_in_name(path.stem)
+    if expert is None:
+        raise ModelDirectoryError(f"{base} has two experts; put high_noise or low_noise into the name of {path}")
+    part = TRANSFORMERS[expert]
+    unfit = ModelDirectoryError(f"{path} does not fit {base}; it is of a model like {_published(path).name}")
+    try:
+        with without_progress_bars():
+            transformer = WanTransformer3DModel.from_single_file(
+                str(path), config=str(base), subfolder=part, torch_dtype=dtype, local_files_only=True
+            )
+    except (ValueError, RuntimeError, NotImplementedError) as error:
+        raise unfit from error
+    weights = transformer.state_dict()
+    stored = [key for key in _shapes(path) if key.endswith(".weight")]
+    if any(each.is_meta for each in weights.values()) or len(stored) > sum(key.endswith(".weight") for key in weights):
+        raise unfit  # diffusers only warns of weights that are missing or left over
+    transformer.register_to_config(_name_or_path="")
+    try:
+        transformer.save_pretrained(target / part)
+        for each in base.iterdir():
+            if each.is_dir() and each.name != part and not each.name.startswith("."):
+                shutil.copytree(each, target / each.name, copy_function=_link_or_copy)
+        shutil.copyfile(base / INDEX, target / INDEX)
+    except BaseException:
+        shutil.rmtree(target, ignore_errors=True)  # else the same command would be refused
+        raise
+
+
+def _shapes(path: Path) -> dict[str, list[int]]:
+    if path.suffix == ".safetensors" and path.is_file():
+        with suppress(SafetensorError), safe_open(path, framework="pt") as file:
+            return {key.removeprefix(_PREFIX): file.get_slice(key).get_shape() for key in file.keys()}  # noqa: SIM118
+    return {}
+
+
+def _is_scaled(path: Path) -> bool:
+    return any(key.endswith(("scaled_fp8", ".scale_weight", ".weight_scale")) for key in _shapes(path))
+
+
+def _published(path: Path) -> Published:
+    shapes = _shapes(path)
+    for prefix, kind in _OTHER_KINDS.items():
+        if any(key.startswith(prefix) for key in shapes):
+            raise not_covered(path, kind)
+    width, channels = shapes[_PATCHES][:2]
+    network = {
+        "in_channels": channels,
+        "out_channels": _CHANNELS,
+        "num_attention_heads": 1,
+        "attention_head_dim": width,
+    }
+    lacks_clip = channels != _CHANNELS and not any(key.startswith("img_emb.") for key in shapes)
+    has_experts = lacks_clip or expert_in_name(path.stem) is not None
+    return built_like(network, is_ti2v=channels == _TI2V_CHANNELS, has_experts=has_experts, name=path.name)
+
+
+def _link_or_copy(source: str, target: str) -> None:
+    """The text encoder has 11 GB or more."""
+    try:
+        os.link(os.path.realpath(source), target)
+    except OSError:
+        shutil.copyfile(source, target)

@@ -1,0 +1,58 @@
+"""An existing LoRA, as the start of the adapters that a stage trains."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+import torch
+from torch import Tensor, nn
+
+from model.training.run_file.config import Expert, LoraConfig
+
+
+class Adapter(NamedTuple):
+    """The pair that adds `up @ down` to a layer's weight. Its scale is multiplied in."""
+
+    down: Tensor
+    up: Tensor
+
+
+@dataclass(frozen=True)
+class Adapters:
+    """A LoRA's pairs, by the names of their layers in the network."""
+
+    file: Path
+    layers: dict[str, Adapter]
+    expert: Expert | None = None
+    """The expert that it was trained for, if it says."""
+
+    @property
+    def rank(self) -> int:
+        """Return the largest rank of any layer."""
+        return max(len(each.down) for each in self.layers.values())
+
+    def why_not_for(self, network: nn.Module) -> str | None:
+        """Return why the LoRA is not one of this network, if it is not."""
+        modules = dict(network.named_modules())
+        for name, (down, up) in self.layers.items():
+            weight = getattr(modules.get(name), "weight", None)
+            if weight is None or weight.shape != (len(up), *down.shape[1:]) or up.shape[1] != len(down):
+                return f"{self.file}: {name} does not fit this model; give the one that the LoRA was trained on"
+        return None
+
+    @torch.no_grad()
+    def copy_into(self, network: nn.Module, lora: LoraConfig) -> None:
+        """Make peft's fresh adapters equal to this LoRA. Their further ranks stay fresh, and change nothing yet.
+
+        Raises:
+            ValueError: the stage has no adapter for one of the layers.
+        """
+        for name, (down, up) in self.layers.items():
+            layer = network.get_submodule(name)
+            if not hasattr(layer, "lora_A"):
+                raise ValueError(f"{self.file} adapts {name}, which this stage's LoRA leaves out")
+            (own_down,), (own_up,) = layer.lora_A.values(), layer.lora_B.values()
+            own_down.weight[: len(down)] = down
+            own_up.weight[:, : len(down)] = up * (lora.rank / lora.alpha)

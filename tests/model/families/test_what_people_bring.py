@@ -1,0 +1,163 @@
+"""A LoRA to start from, in the layouts of three trainers, and Wan's transformer as one file."""
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import torch
+from click.testing import CliRunner
+from safetensors.torch import load_file, save_file
+
+import clipmill
+from model.commands.sample import sample as sample_command
+from model.errors import ModelDirectoryError
+from model.families.svd.family import Svd
+from model.families.wan.family import Wan
+from model.tasks.lora_files import DIFFUSERS_FILE
+from model.tasks.random_model import tiny_random_model
+from model.training.run import run
+from model.training.run_file.config import LoraConfig
+from model.training.run_file.config_file import ConfigError
+from model.training.tools.validate import validate
+from tests.model.families.test_wan import metrics
+from tests.model.families.tiny_wan import wan_run
+
+SMALL = {"frames": 5, "size": (32, 32), "steps": 2}
+_OF_WAN = {
+    "attn1": "self_attn", "attn2": "cross_attn", ".to_out.0": ".o", ".to_": ".", "ffn.net.0.proj": "ffn.0",
+    "ffn.net.2": "ffn.2", "norm2": "norm3", "condition_embedder.time_embedder.linear_1": "time_embedding.0",
+    "condition_embedder.time_embedder.linear_2": "time_embedding.2",
+    "condition_embedder.text_embedder.linear_1": "text_embedding.0", ".scale_shift_table": ".modulation",
+    "condition_embedder.text_embedder.linear_2": "text_embedding.2", "scale_shift_table": "head.modulation",
+    "proj_out": "head.head", "condition_embedder.time_proj": "time_projection.1",
+}  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def first(tmp_path_factory, shards, wan) -> Path:
+    return run(wan_run(tmp_path_factory.mktemp("first"), shards, wan, "name: a, steps: 3, lora: {rank: 4, alpha: 8}"))
+
+
+def as_of(trainer: str, lora: Path, file: Path) -> Path:
+    written = {}
+    for key, weight in load_file(lora / DIFFUSERS_FILE).items():
+        layer, side, _ = key.removeprefix("diffusion_model.").rsplit(".", 2)
+        if trainer == "DiffSynth":
+            written[f"{layer}.{side}.default.weight"] = weight
+        else:  # with an alpha of half the rank
+            name = f"lora_unet_{layer.replace('.', '_')}"
+            is_down = side == "lora_A"
+            written[f"{name}.lora_{'down' if is_down else 'up'}.weight"] = weight if is_down else 2 * weight
+            written[f"{name}.alpha"] = torch.tensor(2.0)
+    save_file(written, file)
+    return file
+
+
+def resting(config, lora: LoraConfig, **changes):
+    """Return the run that starts from a LoRA, and learns next to nothing."""
+    return replace(config, stages=(replace(config.stages[0], lora=lora, learning_rate=1e-12, **changes),))
+
+
+@pytest.mark.parametrize("trainer", ["Clipmill", "musubi", "DiffSynth"])
+def test_a_lora_is_sampled_and_trained_further_at_a_higher_rank(tmp_path, shards, wan, first, trainer):
+    start = first if trainer == "Clipmill" else as_of(trainer, first, tmp_path / "theirs.safetensors")
+    wanted = clipmill.sample(wan, "a dog", lora=first, **SMALL)
+    torch.testing.assert_close(clipmill.sample(wan, "a dog", lora=start, **SMALL), wanted, atol=1e-5, rtol=0)
+    config = wan_run(tmp_path / "run", shards, wan, "name: a, steps: 1")
+    further = run(resting(config, LoraConfig(rank=6, alpha=3, start=str(start))))
+    torch.testing.assert_close(clipmill.sample(wan, "a dog", lora=further, **SMALL), wanted, atol=1e-5, rtol=0)
+    assert f"with the LoRA `{start.name}`" in (further / "README.md").read_text()
+
+
+def test_a_run_resumes_without_the_lora_that_it_started_from(tmp_path, shards, wan, first):
+    start = shutil.copytree(first, tmp_path / "start")
+
+    def config(name, steps):
+        return wan_run(tmp_path / name, shards, wan, f"name: a, steps: {steps}, lora: {{rank: 4, start: {start}}}")
+
+    undisturbed = run(config("whole", 2))
+    run(config("run", 1))
+    shutil.rmtree(start)
+    assert list(validate(config("run", 2)))
+    assert metrics(run(config("run", 2)).parent) == metrics(undisturbed.parent)
+
+
+def test_svd_trains_its_lora_further(tmp_path, shards, wan):
+    tiny_random_model("text_to_video", frames=4).save(tmp_path / "base")
+    config = wan_run(tmp_path / "first", shards, wan, "name: a, steps: 2, lora: {rank: 2, alpha: 6, all_layers: true}")
+    config = replace(config, model=replace(config.model, family="svd", start=str(tmp_path / "base")))
+    start, config = run(config), replace(config, output=str(tmp_path / "second"))
+    with pytest.raises(ConfigError, match="which this stage's LoRA leaves out"):
+        list(validate(resting(config, LoraConfig(rank=2, start=str(start)))))
+    further = run(resting(config, LoraConfig(rank=3, all_layers=True, start=str(start)), steps=1))
+    before, after = Svd.read_lora(start).layers, Svd.read_lora(further).layers
+    for layer, (down, up) in before.items():
+        torch.testing.assert_close(
+            after[layer].up.flatten(1) @ after[layer].down.flatten(1), up.flatten(1) @ down.flatten(1)
+        )
+
+
+def test_a_start_that_does_not_suit_a_stage_is_refused_before_any_stage_trains(tmp_path, shards, wan, wan_of, first):
+    def refusal(model, *stages) -> str:
+        with pytest.raises(ConfigError) as refused:
+            run(wan_run(tmp_path / "run", shards, model, *stages))
+        assert not list(tmp_path.glob("run/*/checkpoints"))
+        return str(refused.value)
+
+    assert "has rank 4; raise lora.rank" in refusal(wan, f"name: a, lora: {{rank: 2, start: {first}}}")
+    assert "nothing is missing" in refusal(wan, "name: a, lora: {start: nothing}")
+    high = as_of("DiffSynth", first, tmp_path / "mine_high_noise.safetensors")
+    stages = [f"name: {each}, expert: {each}, lora: {{start: {high}}}" for each in ("high_noise", "low_noise")]
+    assert "is for the expert high_noise, not for low_noise" in refusal(wan_of("A14B"), *stages)
+    (tmp_path / "cut.safetensors").write_bytes(high.read_bytes()[:100])
+    assert "not a readable safetensors" in refusal(wan, f"name: a, lora: {{start: {tmp_path}/cut.safetensors}}")
+
+
+def single_file(folder: Path, file: Path, **more: torch.Tensor) -> Path:
+    weights = {}
+    for key, weight in load_file(folder / "diffusion_pytorch_model.safetensors").items():
+        for ours, theirs in _OF_WAN.items():
+            key = key.replace(ours, theirs)
+        weights[f"model.diffusion_model.{key}"] = weight
+    save_file(weights | more, file)
+    return file
+
+
+def convert(*arguments) -> str:
+    return CliRunner().invoke(sample_command, ["convert", *map(str, arguments)]).output
+
+
+def test_a_single_file_names_its_download_and_becomes_a_model_beside_that(tmp_path, shards, wan, wan_of):
+    file = single_file(wan_of("A14B") / "transformer_2", tmp_path / "merge.safetensors")
+    way_out = (
+        r"only the transformer of a model like Wan2.*hf download Wan-AI/.*-Diffusers.*\n.*sample convert .* --base"
+    )
+    with pytest.raises(ModelDirectoryError, match=way_out):
+        clipmill.sample(file, "a dog")
+    with pytest.raises(ModelDirectoryError, match=way_out):
+        Wan.fine_tuning(str(file))
+    with pytest.raises(ConfigError, match=way_out):
+        list(validate(wan_run(tmp_path, shards, file, "name: a")))
+    assert "written" in convert(file, tmp_path / "mine", "--base", wan)
+    converted = load_file(tmp_path / "mine/transformer/diffusion_pytorch_model.safetensors")
+    torch.testing.assert_close(
+        converted, load_file(wan_of("A14B") / "transformer_2/diffusion_pytorch_model.safetensors")
+    )
+    assert clipmill.sample(tmp_path / "mine", "a dog", **SMALL).shape == (5, 3, 32, 32)
+
+
+@pytest.mark.parametrize(
+    ("name", "more", "base", "message"),
+    [
+        ("a", {"scaled_fp8": torch.zeros(2)}, "2.1", "scaled fp8 weights"),
+        ("a", {"model.diffusion_model.blocks.2.ffn.0.weight": torch.zeros(2)}, "2.1", "does not fit"),
+        ("a", {}, "2.1-images", "does not fit"),
+        ("a", {}, "A14B", "put high_noise or low_noise into the name"),
+        ("a_low_noise", {}, "A14B", "written"),
+    ],
+)
+def test_a_single_file_is_converted_only_if_all_of_it_fits(tmp_path, wan, wan_of, name, more, base, message):
+    file = single_file(wan / "transformer", tmp_path / f"{name}.safetensors", **more)
+    assert message in convert(file, tmp_path / "mine", "--base", wan_of(base))
+    assert (tmp_path / "mine").exists() == (message == "written")
