@@ -19,6 +19,7 @@ from typing import Any
 
 import pyarrow.compute as pc
 
+from curation.dataset.copies import note_copy
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.decisions.rules import write_share
 from curation.stored_records import DamagedRecord, parse_record
@@ -131,6 +132,7 @@ def prepare(asked: Asked, folder: Path, start: Start, say: Callable[[str], None]
         )  # fmt: skip
     say("timing a few steps")
     survey = _survey(asked.train, list(places.values()), folder, start)
+    note_copy(dataset.storage, folder)  # it gets the held-out clips as files
     usable = frozenset(survey["usable"])
     table = corrected_clips(dataset, VIDEO_COLUMNS)
     film = dict(zip(table["clip_id"].to_pylist(), video_ids(table).to_pylist(), strict=True))

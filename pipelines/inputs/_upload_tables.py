@@ -20,7 +20,7 @@ from pipelines.inputs.found import Reading
 from pipelines.spec.sections import Input
 
 TABLE_SUFFIXES = (".csv", ".tsv", ".jsonl", ".parquet", ".xlsx")
-_STEM_OF_LINES = "prompts"  # of `videos.txt` with its captions
+STEM_OF_LINES = "prompts"  # of `videos.txt` with its captions
 
 Cells = dict[str, Any]
 RowsByKey = dict[str, list[Cells]]
@@ -39,7 +39,7 @@ def table_stem(name: str) -> str | None:
     """Return the table that a file of this name is a part of, if it can be one."""
     folder, leaf = posixpath.split(name)
     if leaf in (*VIDEO_LINES, *CAPTION_LINES):
-        return posixpath.join(folder, _STEM_OF_LINES)
+        return posixpath.join(folder, STEM_OF_LINES)
     if TABLE.fullmatch(leaf) or leaf.lower().endswith(TABLE_SUFFIXES):
         return posixpath.splitext(name)[0]
     return None

@@ -20,7 +20,7 @@ from pipelines.inputs._caption_tables import CAPTION_LINES, VIDEO_LINES
 from pipelines.inputs._metadata import possible_sidecars
 from pipelines.inputs._sidecars import names_beside
 from pipelines.inputs._tree import FILE_BYTES
-from pipelines.inputs._upload_tables import RowsByKey, Table, TableEditor, as_lines, table_stem
+from pipelines.inputs._upload_tables import STEM_OF_LINES, RowsByKey, Table, TableEditor, as_lines, table_stem
 from pipelines.inputs.folder import has_films_name
 from pipelines.spec.sections import Input
 
@@ -134,6 +134,8 @@ class UploadedCaptions:
             stored = self._stored(stem)
             in_tables.update(stored.files)
             described = self._editor.readers(stored.table, videos).keys()
+            if not described:
+                continue
             shared = described & self._editor.readers(stored.table, others).keys()
             if described - shared:
                 found.tables.extend(stored.files)
@@ -155,6 +157,8 @@ class UploadedCaptions:
             stored = self._stored(stem)
             self._save(stem, self._without(stored.table, videos), stored.table.separator, stored.files)
         self._storage.remove_all([f"{FOLDER}/{name}" for name in own.sidecars])
+        for folder in {posixpath.dirname(f"{FOLDER}/{name}") for name in (*videos, *own.sidecars, *own.tables)}:
+            self._storage.remove_leftovers(folder)
 
     def _add_sidecar(self, name: str, data: bytes) -> None:
         before = self._read(f"{FOLDER}/{name}")
@@ -280,7 +284,8 @@ class UploadedCaptions:
         return sorted(set(filter(None, map(table_stem, self._names))))
 
     def _files_of(self, stem: str) -> list[str]:
-        return sorted(name for name in self._names if table_stem(name) == stem)
+        start = stem.removesuffix(STEM_OF_LINES)
+        return sorted(name for name in self._names if name.startswith(start) and table_stem(name) == stem)
 
     def _is_new(self, video: str) -> bool:
         return self._storage.exists(f"{_ARRIVED}/{video}")

@@ -16,6 +16,7 @@ from curation.dataset.versions import Versions
 from curation.plural import plural
 from curation.runs.captions import CAPTIONS, caption_files_of
 from curation.runs.files import DATASETS, SAMPLES
+from curation.runs.sample_files import ORDER
 from curation.runs.videos import delete_files_showing, files_showing
 from curation.stored_records import NewerFormat, parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -43,6 +44,8 @@ def find_in_runs(takedown: Takedown) -> Iterator[Trace]:
                 yield Trace(run.url(CAPTIONS), plural(len(files), "encoded caption"))
         learned = "trained weights, which may have learned from it: checkpoints, models, LoRAs, and what they generate"
         yield Trace(run.url(), learned, remains=True)
+        for sample in _samples_of(run):
+            yield Trace(sample.url(), "a sample of that run, with the prompt or image that was given", remains=True)
         if _uses_wandb(run):
             yield Trace(run.url(), "the validation videos that it has sent to Weights & Biases", remains=True)
 
@@ -203,6 +206,18 @@ def _holding_runs(dataset: Storage) -> Iterator[str]:
 
 def _stages(run: Storage) -> list[Storage]:
     return [Storage(run.url(name)) for name in sorted(run.folders("")) if name[:2].isdecimal()]
+
+
+def _samples_of(run: Storage) -> list[Storage]:
+    """Return the folders of the samples that were asked for on the page of a service's run."""
+    found = []
+    with suppress(OSError):
+        root = Storage(posixpath.dirname(run.url()))
+        for name in sorted(root.folders("")) if run.exists("service.json") else ():
+            folder = Storage(root.url(name))
+            if posixpath.basename(_record(folder, ORDER).get("output", "")) == posixpath.basename(run.url()):
+                found.append(folder)
+    return found
 
 
 def _uses_wandb(run: Storage) -> bool:

@@ -178,7 +178,9 @@ def _finish(dataset: Dataset, journal: dict[str, Any], show: Show) -> list[str]:
     videos = [Removed(*each) for each in journal["videos"]]
     revoke_outputs(storage)
     add_removed(storage, videos)
-    takedown = Takedown(dataset, videos, *(journal[key] for key in ("seconds", "media", "exports", "report")), show)
+    takedown = Takedown(
+        dataset, videos, journal["seconds"], journal["media"], journal["exports"], journal["report"], show
+    )
     clear_places(takedown, late=False)
     failures = _remove_from_parts(dataset, videos, show) if journal.get("parts") else []
     follow_parts(dataset)

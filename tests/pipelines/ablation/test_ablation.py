@@ -15,6 +15,7 @@ import yaml
 from click.testing import CliRunner, Result
 from playwright.sync_api import Browser
 
+import clipmill
 from pipelines.ablation.draws import DrawError, draw
 from pipelines.ablation.trials import Load, Progress, TrialError, run_trials
 from pipelines.ablation.verdict import judge
@@ -121,6 +122,11 @@ def test_subsets_are_equally_large_and_no_model_sees_a_clip_that_it_is_tried_on(
     assert len({len(each) for each in clips.values()}) == 1
     assert not any(held_out & each for each in clips.values())
     assert not clips["every-0"] & clips["every-1"]  # else a subset that is better by chance is so for every seed
+
+
+def test_a_takedown_names_the_study_that_has_its_clip(study: Any, dataset: Path) -> None:
+    clip_id = (study[0] / "decisions/held-out.txt").read_text().split()[0]
+    assert clipmill.remove(dataset, clip_id, dry_run=True).exports[str(study[0])] > 0
 
 
 def test_the_same_command_goes_on_and_another_question_is_refused(study: Any) -> None:

@@ -2,6 +2,7 @@
 
 import io
 import json
+import uuid
 import zlib
 from itertools import permutations
 from pathlib import Path
@@ -10,16 +11,19 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from curation.fetch.input_policy import InputPolicy
 from pipelines.inputs._metadata import Metadata, with_sidecars
 from pipelines.inputs._tree import Stored
 from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.found import Found, Reading
 from pipelines.inputs.removed import Removed, add_removed
 from pipelines.inputs.uploads import delete_uploads
+from pipelines.service.jobs import Jobs
+from pipelines.service.uploads import Uploads
 from pipelines.spec.sections import Input
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import Service, refused
-from tests.pipelines.service.test_uploads import begin, check, put
+from tests.pipelines.service.test_uploads import SPEC, begin, check, put, run_apart
 
 pytestmark = pytest.mark.quick
 
@@ -194,3 +198,19 @@ def test_a_takedown_leaves_a_table_that_is_named_like_the_video(service):
     upload(service, {"captions.json": b'{"a.mp4": "a cat"}'} | videos("a.mp4", "captions.mp4"))
     delete_uploads(service.jobs.storage("phone"), [str(folder / "captions.mp4")])
     assert captions_in(folder) == {"a.mp4": "a cat"}
+
+
+def test_tables_add_up_and_lose_rows_in_an_object_store_too():
+    jobs = Jobs(f"memory://{uuid.uuid4().hex}/data", FakeRay(), InputPolicy())
+    jobs.submit(SPEC | {"output": "phone"}, "ann", upload=True)
+    storage, uploads = jobs.storage("phone"), Uploads(jobs)
+
+    async def body(data):
+        yield data
+
+    for video, caption in {"a.mp4": "a cat", "b.mp4": "a bird", "c.mp4": "a cow"}.items():
+        for name, data in (videos(video) | LAYOUTS["csv"]({video: caption})).items():
+            for _ in range(2):
+                run_apart(uploads.receive("phone", f"trip/{name}", len(data), body(data)))
+    delete_uploads(storage, [storage.url("uploads/trip/b.mp4")])
+    assert storage.read("uploads/trip/metadata.csv") == b"file_name,caption\na.mp4,a cat\nc.mp4,a cow\n"

@@ -19,6 +19,7 @@ from PIL import Image
 import clipmill
 from curation.dataset.storage import Storage
 from curation.runs.captions import caption_files_of
+from curation.runs.sample_files import SampleOrder
 from model.data.shards import find_shards, member_of, open_shard
 from model.training.run import run
 from model.training.stage import StageTrainer
@@ -123,6 +124,8 @@ def use_every_feature(root: Path) -> None:
     preview(config, root / "preview.html", samples=4)
     run(config)
     run(lora_run(root, "run-on-latents", "latents"))
+    shutil.copy(dataset / "service.json", root / "run")  # as if the service had run it
+    SampleOrder(str(root / "run"), 1, "a", 2, 0, "a prompt").write(Storage(root / "sample-1"))
 
 
 @pytest.fixture(scope="module")
@@ -173,6 +176,7 @@ def test_nothing_of_the_video_is_left_but_what_the_command_names(root):
     remaining = said.partition("What remains:")[2]
     assert f"{root}/taken-away: still holds 2 clips" in remaining
     assert all(f"{root}/{name}: trained weights" in remaining for name in ("run", "run-on-latents"))
+    assert f"{root}/sample-1: a sample of that run" in remaining
 
     for name, then in other_samples.items():
         assert samples(root / name) == {key: sample for key, sample in then.items() if key not in ids}
