@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import DISTINCT_FRAMES, SOURCE_BITS
+from curation.fetch.content_credentials import SOURCE_TYPE as SOURCE_TYPE
 from curation.scorers.built_in import SCORERS
 from curation.scorers.captions.kinds import CAPTIONS as CAPTIONS
 from curation.scorers.captions.kinds import clip_caption as clip_caption
@@ -23,7 +24,6 @@ from curation.video.scan import Scan as Scan
 VERSION = 1
 MIN_CLIP = "min_clip_s"
 CONTENT_ID = "source_content_id"  # lists often have a column `video_id` or `content_id` of their own
-SOURCE_TYPE = "c2pa_source_type"
 
 
 Score = Column

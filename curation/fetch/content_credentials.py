@@ -12,6 +12,8 @@ from typing import Any, BinaryIO, NamedTuple
 
 from curation.fetch.signature import MP4_BOXES
 
+SOURCE_TYPE = "c2pa_source_type"
+"""The column of clips that has `Declarations.source_type`."""
 NO_MANIFEST = "none"
 UNKNOWN = "unknown"
 """The source type of a file that could not be examined."""
