@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from glob import has_magic
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from curation.cluster.nodes import RayNode
 from curation.dataset.storage import Storage
@@ -23,16 +23,23 @@ from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy
 from model.data.buckets import Bucket
 from model.data.shards import DataError, _opened, find_shards, folder_of
 from model.errors import ModelDirectoryError
-from model.training.run_file.config import StageConfig, TrainConfig, compute_of
+from model.training.run_file.config import StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError, check, check_ranks, parse_config, render
 from model.training.run_file.untrusted import BUILT_IN, NotAllowed, confined
 
 _SOURCE = "run file"
 _LARGEST_SIZE_MULTIPLE = 64
+_CPU_PROCESS_BYTES = 10**9  # measured: the peak of a rank that trains a tiny Wan, with its libraries
 _NOTHING_HELD_OUT = (
     "no clip is held out, so there is no held-out loss, and validation videos use training clips; "
     "to change that, set Validation on the dataset's page Balance, and write the shards again"
 )
+
+
+class _Workers(NamedTuple):
+    ranks: int
+    cores: int
+    has_gpus: bool
 
 
 def answer(request: dict[str, Any]) -> dict[str, Any]:
@@ -80,11 +87,11 @@ def _check_run(
             raise ConfigError(f"{_SOURCE}: model.{key}: {path} {why}")
     for stage in config.stages:
         check_ranks(config, stage, ranks)
-    with _reading_under(policy):
-        notes, stages = _describe_data(config, ranks if estimates else None)
     from model.training.ray_launch.on_ray import cores_of_a_rank
 
     cores = cores_of_a_rank(config, [RayNode("", "", resources) for resources in nodes], ranks, gpus=gpus)
+    with _reading_under(policy):
+        notes, stages = _describe_data(config, _Workers(ranks, cores, gpus) if estimates else None)
     return {"text": render(config), "places": _resolved(places), "notes": notes, "cores": cores, "stages": stages}
 
 
@@ -119,8 +126,8 @@ def _is_in(folder: str, path: str, policy: InputPolicy) -> bool:
     return False
 
 
-def _describe_data(config: TrainConfig, ranks: int | None) -> tuple[list[str], list[dict[str, Any]]]:
-    """Return a line for each stage and each warning, and each stage's numbers. With `ranks`, its memory is among them.
+def _describe_data(config: TrainConfig, workers: _Workers | None) -> tuple[list[str], list[dict[str, Any]]]:
+    """Return a line for each stage and each warning, and each stage's numbers. With `workers`, also its needs.
 
     Raises:
         ConfigError: a stage has no clips.
@@ -159,32 +166,49 @@ def _describe_data(config: TrainConfig, ranks: int | None) -> tuple[list[str], l
                 "global_batch": stage.global_batch,
                 "learning_rate": stage.learning_rate,
                 "lacks_captions": stage.task == "text_to_video" and stage.uncaptioned == "train",
-                "memory_bytes": _least_memory(config, stage, data.buckets, ranks) if ranks else None,
+                "memory_bytes": None,
+                **(_needs(config, stage, data.buckets, workers) if workers else {}),
                 "warnings": data.warnings,
             }
         )
     return lines if held_out else [*lines, _NOTHING_HELD_OUT], stages
 
 
-def _least_memory(config: TrainConfig, stage: StageConfig, buckets: Sequence[Bucket], ranks: int) -> int | None:
-    """Return the bytes of one rank with micro-batches of one, or None unless the run starts from a whole model."""
+def _needs(config: TrainConfig, stage: StageConfig, buckets: Sequence[Bucket], workers: _Workers) -> dict[str, int]:
+    """Return the bytes that the smallest layout needs, or nothing unless the run starts from a whole model."""
     from model.training.family import family_class
+    from model.training.step.hardware import H100_TFLOPS, Hardware
+    from model.training.step.layout import choose_layout
+    from model.training.tools.resources import disk_bytes, host_bytes
 
     if config.model.autoencoder != "from start":
-        return None
+        return {}
     costs = family_class(config.model.family).costs_of_folder(Path(config.model.start), stage, buckets)
-    return None if costs is None else int(costs.memory(compute_of(config.compute, stage), ranks).total)
+    if costs is None:
+        return {}
+    without_room = Hardware((workers.ranks,), 0, workers.cores, H100_TFLOPS if workers.has_gpus else None)
+    layout = choose_layout(config, costs, without_room)
+    tensors = int(layout.memory.total)
+    host = host_bytes(layout) if workers.has_gpus else _CPU_PROCESS_BYTES + tensors
+    return {"memory_bytes": tensors, "host_bytes": host, "disk_bytes": sum(disk_bytes(config, layout).values())}
 
 
-def _fine_tune(dataset: str, export: str, hold: str, start: str, roots: list[str], **choices: Any) -> dict[str, Any]:
-    """Return `train recipe --from`, with the `choices` of `fine_tune`."""
-    from model.training.tools.fine_tune import fine_tune
+def _fine_tune(
+    dataset: str, export: str, hold: str, start: str, roots: list[str], clips: bool, **choices: Any
+) -> dict[str, Any]:
+    """Return `form_recipe`. Without `clips`, the dataset needs no shards."""
+    from model.commands._form_recipe import SetKeys, form_recipe
 
-    check_weight_files(start, InputPolicy(tuple(roots)))
-    versions = _written_versions(dataset, export, hold)
-    made = fine_tune(dataset, start, decision=export, **choices)
-    text = made.text.replace(f"{dataset}/{versions.export}", f"{dataset}/{versions.folder(hold)}")
-    return {"text": text, "notes": made.notes}
+    policy = InputPolicy(tuple(roots))
+    for weights in filter(None, (start, choices["lora"])):
+        check_weight_files(weights, policy)
+    keys = SetKeys(*(choices.pop(key) for key in SetKeys._fields))
+    versions = _written_versions(dataset, export, hold) if clips else None
+    with _reading_under(policy):
+        made = form_recipe(dataset if clips else None, start, keys, decision=export, **choices)
+    if versions is not None:
+        made["text"] = made["text"].replace(f"{dataset}/{versions.export}", f"{dataset}/{versions.folder(hold)}")
+    return made
 
 
 def _written_versions(dataset: str, export: str, hold: str) -> Versions:

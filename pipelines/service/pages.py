@@ -20,7 +20,7 @@ from pipelines.service.form import SECTION_TITLES, folders, sections
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.login import login_routes
 from pipelines.service.ownership import check_may_change
-from pipelines.service.tokens import TokenStore
+from pipelines.service.tokens import Principal, TokenStore
 from pipelines.service.train_page import TRAIN_LINK, train_values
 
 _SCRIPTS = Path(__file__).with_name("static")
@@ -55,6 +55,7 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
     def train_page(request: Request, dataset: str = "", copy: str = "") -> Response:
         who = principal_of(request)
         values = train_values(jobs, request.scope.get("root_path", ""), dataset, copy)
+        values["may_change"] = bool(dataset) and _may_change(jobs, who, dataset)
         return html_page(request, "train", who=who, may_submit=who.may("submit"), **values)
 
     @router.get("/jobs/{run}/run.yaml")
@@ -77,13 +78,16 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
     return router
 
 
+def _may_change(jobs: Jobs, who: Principal, job: str) -> bool:
+    try:
+        check_may_change(jobs, who, job)
+    except JobError:
+        return False
+    return True
+
+
 def run_controls(jobs: Jobs, request: Request, run: str) -> str:
     """Return the HTML that the service adds to a run's page. Raises JobError(404)."""
     who = principal_of(request)
-    try:
-        check_may_change(jobs, who, run)
-        may_change = True
-    except JobError:
-        may_change = False
-    record = jobs.get(run).record
+    record, may_change = jobs.get(run).record, _may_change(jobs, who, run)
     return render(request, "run_controls", record=record, may_change=may_change, who=who, most_steps=MOST_STEPS)

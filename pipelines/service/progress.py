@@ -6,6 +6,7 @@ from curation.decisions.trims import recorded_yield_s
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.report.usage import Usage
+from pipelines.service._photos import photo_names
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.record import ENDED, State
 from pipelines.service.run_progress import Training, training_of
@@ -43,6 +44,7 @@ class ProgressOut(BaseModel):
     bottleneck: str | None = Field(default=None, description="A sentence that names it, and what would relieve it.")
     kept: Kept | None = Field(default=None, description="Null until the job has ended with a saved decision.")
     training: Training | None = Field(default=None, description="Of a run that has begun. Its other counts are 0.")
+    photos: int = Field(default=0, description="Those that were uploaded. They are not curated.")
 
 
 def progress_of(jobs: Jobs, job: str) -> ProgressOut:
@@ -80,6 +82,7 @@ def progress_of(jobs: Jobs, job: str) -> ProgressOut:
         bottleneck=live.usage.advice() if live and live.usage else None,
         kept=_kept(jobs, job) if state in ENDED and found.record.kind == "job" else None,
         training=training_of(found.output, is_running=state == "running") if is_run else None,
+        photos=0 if is_run else len(photo_names(jobs.storage(job))),
     )
 
 

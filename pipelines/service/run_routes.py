@@ -1,17 +1,18 @@
 """The routes that only training runs have. Once a run is queued, those of jobs serve it."""
 
 from dataclasses import replace
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from fastapi import APIRouter, Query, Response
 from pydantic import BaseModel, ConfigDict, Field
 
+from pipelines.service import _photos
 from pipelines.service._trainer import ask_trainer
-from pipelines.service.jobs import Jobs
+from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.record import JOB_ID
 from pipelines.service.routes import BODY_BYTES, JobId, JobOut, Submitter, fault_responses, needs
 from pipelines.service.runs import RunOrder, run_policy
-from pipelines.service.starting_models import check_start
+from pipelines.service.starting_models import check_lora, check_start
 
 
 class RunIn(BaseModel):
@@ -52,7 +53,11 @@ class StagePlan(BaseModel):
     global_batch: int
     learning_rate: float
     lacks_captions: bool = Field(description="It also trains on clips without a caption.")
-    memory_bytes: int | None = Field(description="Estimated for one worker; null unless it starts from a whole model.")
+    memory_bytes: int | None = Field(description="Of a worker's tensors; null unless it starts from a whole model.")
+    host_bytes: int | None = Field(
+        default=None, description="Of a worker's processes, on its host. Both are estimated."
+    )
+    disk_bytes: int | None = Field(default=None, description="The most that it writes, estimated.")
     warnings: list[str]
 
 
@@ -66,11 +71,56 @@ class RunCheck(BaseModel):
     stages: list[StagePlan] = []
 
 
+Task = Literal["text_to_video", "image_to_video"]
+
+
+class RecipeIn(BaseModel):
+    """What to fit a run file to. What is null is the recipe's own choice."""
+
+    model_config = ConfigDict(extra="forbid", strict=True)
+
+    job: str = Field(pattern=JOB_ID)
+    export: str | None = Field(default=None, pattern=JOB_ID, description="A decision; null: the job's own.")
+    hold: str | None = Field(default=None, pattern=JOB_ID, description="A kept version of its shards.")
+    size: Literal["mini", "tiny", "full"] = Field(default="full", description="Of the paper's stages, without `start`.")
+    start: str | None = Field(default=None, max_length=4096, description="The model's folder. All below needs it.")
+    task: Task | None = None
+    all_weights: bool = False
+    steps: int | None = Field(default=None, ge=1, le=10**9)
+    global_batch: int = Field(default=1, ge=1, le=10**6)
+    clips: bool = True
+    photos: bool = Field(default=False, description="Train on the job's uploaded photos, if the model can.")
+    trigger_word: str = Field(default="", max_length=200, description="If the model takes prompts.")
+    prompts: list[Annotated[str, Field(max_length=2000)]] = Field(default=[], max_length=20, description="To validate.")
+    lora: str | None = Field(default=None, max_length=4096, description="The file or folder of a LoRA to start from.")
+    width: int | None = Field(default=None, ge=1, le=10**4)
+    height: int | None = Field(default=None, ge=1, le=10**4)
+    frames: int | None = Field(default=None, ge=1, le=10**4)
+    rank: int | None = Field(default=None, ge=1, le=4096)
+    learning_rate: float | None = Field(default=None, gt=0, le=1)
+
+
+class RecipeValues(BaseModel):
+    """What the run file has for the choices, and which of them the model has."""
+
+    task: str
+    tasks: list[str]
+    takes_text: bool
+    takes_photos: bool
+    steps: int
+    width: int
+    height: int
+    frames: int
+    rank: int | None
+    learning_rate: float
+
+
 class RecipeOut(BaseModel):
     """A run file that is fitted to a dataset."""
 
     run_file: str
     notes: list[str] = Field(description="What was fitted, and what each stage loses.")
+    values: RecipeValues | None = Field(default=None, description="With `start`.")
 
 
 def run_api(jobs: Jobs) -> APIRouter:
@@ -103,15 +153,33 @@ def run_api(jobs: Jobs) -> APIRouter:
         global_batch: Annotated[int, Query(ge=1, le=10**6, description="With `start`.")] = 1,
     ) -> RecipeOut:
         """A run file for a job's shards, as `clipmill train recipe` writes it: the paper's stages, or one `--from`."""
-        own = jobs.spec(job).decision.name
-        shards = {"dataset": jobs.storage(job).url(), "export": export or own, "hold": hold or ""}
-        if start is None:
-            made = ask_trainer("recipe", **shards, size=size, output=jobs.free_name(f"{job}-{size}"))
-        else:
-            policy = run_policy(jobs.policy, jobs.root)
-            check_start(start, policy)
-            choices = {"all_weights": all_weights, "steps": steps, "global_batch": global_batch}
-            made = ask_trainer("fine_tune", **shards, start=start, roots=policy.roots, **choices)
-        return RecipeOut(run_file=made["text"], notes=made["notes"])
+        choices: dict[str, Any] = {"start": start, "all_weights": all_weights, "steps": steps}
+        order = RecipeIn(job=job, size=size, export=export, hold=hold, global_batch=global_batch, **choices)
+        return _fitted_recipe(jobs, order)
+
+    @router.post("/runs/recipe", responses=fault_responses(404, 409), dependencies=[needs("submit")])
+    def recipe_with_choices(wanted: RecipeIn) -> RecipeOut:
+        """The same, with all the choices of the page Train. It changes nothing."""
+        return _fitted_recipe(jobs, wanted)
 
     return router
+
+
+def _fitted_recipe(jobs: Jobs, wanted: RecipeIn) -> RecipeOut:
+    own, storage = jobs.spec(wanted.job).decision.name, jobs.storage(wanted.job)
+    shards = {"dataset": storage.url(), "export": wanted.export or own, "hold": wanted.hold or ""}
+    if wanted.start is None:
+        made = ask_trainer("recipe", **shards, size=wanted.size, output=jobs.free_name(f"{wanted.job}-{wanted.size}"))
+        return RecipeOut(run_file=made["text"], notes=made["notes"])
+    policy = run_policy(jobs.policy, jobs.root)
+    check_start(wanted.start, policy)
+    if wanted.lora is not None:
+        check_lora(wanted.lora, policy)
+    if (wanted.width is None) != (wanted.height is None):
+        raise JobError(422, "width, height: give both or neither")
+    if not wanted.clips and not wanted.photos:
+        raise JobError(422, "there is nothing to train on without the photos")
+    choices = wanted.model_dump(exclude={"job", "size", "export", "hold", "photos"})
+    photos = [storage.url(_photos.FOLDER)] if wanted.photos else []
+    made = ask_trainer("fine_tune", **shards, roots=policy.roots, photos=photos, **choices)
+    return RecipeOut(run_file=made["text"], notes=made["notes"], values=made["values"])

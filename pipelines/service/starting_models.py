@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from curation.fetch.input_policy import Forbidden, InputPolicy
+from pipelines.dashboard.run_page import kept_steps
 from pipelines.dashboard.run_page.folder import RunFolder
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service.jobs import Job, JobError, Jobs
 
 _INDEX = "model_index.json"  # of every model in diffusers' layout, and of our own
 _MOST_ENTRIES = 2000  # of one folder, which may hold millions of videos
@@ -40,6 +41,47 @@ def starting_models(jobs: Jobs) -> list[StartingModel]:
     return found
 
 
+def starting_loras(jobs: Jobs) -> list[StartingModel]:
+    """Return the LoRAs in the input folders, and then the runs' saved steps, the newest first."""
+    found = []
+    for root in jobs.policy.roots:
+        if "://" not in root:
+            for file in _lora_files(Path(root), jobs.policy, _DEPTH):
+                found.append(StartingModel(str(file), str(file.relative_to(Path(root).parent))))
+    for job in jobs.list():
+        if job.record.kind == "run" and jobs.root.is_local:
+            with suppress(OSError):  # its own page says what is wrong with it
+                found += _saved_loras(job)
+    return found
+
+
+def _saved_loras(job: Job) -> list[StartingModel]:
+    run, found = RunFolder(job.output), []
+    for stage in run.stages:
+        name = f"the run {job.record.id}" + (f", stage {stage.name}" if len(run.stages) > 1 else "")
+        for saved in reversed(kept_steps(run, stage)):
+            if saved.kind == "lora":
+                found.append(StartingModel(f"{job.output}/{saved.folder}", f"{name}, step {saved.step}"))
+    return found
+
+
+def _lora_files(folder: Path, policy: InputPolicy, depth: int) -> list[Path]:
+    """Any safetensors file outside of a model's folder may be one. The recipe says if it is not."""
+    try:
+        policy.check(str(folder))
+        if (folder / _INDEX).is_file():
+            return []
+        with os.scandir(folder) as entries:
+            inner = sorted((Path(each.path), each.is_dir()) for each in islice(entries, _MOST_ENTRIES))
+    except (Forbidden, OSError):
+        return []
+    found = [path for path, is_folder in inner if not is_folder and path.suffix == ".safetensors"]
+    for path, is_folder in inner:
+        if is_folder and depth:
+            found += _lora_files(path, policy, depth - 1)
+    return found
+
+
 def _model_folders(folder: Path, policy: InputPolicy, depth: int) -> list[Path]:
     try:
         policy.check(str(folder))
@@ -56,11 +98,22 @@ def _model_folders(folder: Path, policy: InputPolicy, depth: int) -> list[Path]:
 
 def check_start(start: str, policy: InputPolicy) -> None:
     """Raise JobError unless this is a folder that a run may read."""
-    if not start.startswith("/"):
-        raise JobError(422, f"start: {start!r} is not the absolute path of a model's folder on the server")
-    try:
-        policy.check(start)
-    except Forbidden as error:
-        raise JobError(403, f"start: {error}") from None
+    _check_allowed("start", start, "a model's folder", policy)
     if not os.path.isdir(start):
         raise JobError(422, f"start: {start} is no folder")
+
+
+def check_lora(lora: str, policy: InputPolicy) -> None:
+    """Raise JobError unless this is a file or folder that a run may read."""
+    _check_allowed("lora", lora, "a LoRA", policy)
+    if not os.path.exists(lora):
+        raise JobError(422, f"lora: {lora} is not there")
+
+
+def _check_allowed(key: str, path: str, what: str, policy: InputPolicy) -> None:
+    if not path.startswith("/") or "\0" in path:
+        raise JobError(422, f"{key}: {path!r} is not the absolute path of {what} on the server")
+    try:
+        policy.check(path)
+    except Forbidden as error:
+        raise JobError(403, f"{key}: {error}") from None

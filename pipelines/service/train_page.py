@@ -7,8 +7,9 @@ from curation.url_secrets import public
 from pipelines.dashboard.navigation import links
 from pipelines.dashboard.run_page import differing_settings, latest_losses, read_status
 from pipelines.dashboard.run_page.folder import RunFolder
+from pipelines.service._photos import photo_names
 from pipelines.service.jobs import Job, JobError, Jobs
-from pipelines.service.starting_models import starting_models
+from pipelines.service.starting_models import starting_loras, starting_models
 
 TRAIN_LINK = "/jobs/{dataset}/train"
 _MOST_RUNS = 30
@@ -32,8 +33,8 @@ def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str) -> dict[st
     """
     listed = jobs.list()
     datasets = [job.record.id for job in listed if job.record.kind == "job"]
-    datasets = [name for name in datasets if name == dataset or _has_clips(jobs, name)]
-    values: dict[str, Any] = {"datasets": datasets, "copied": None, "name": ""}
+    datasets = [name for name in datasets if name == dataset or _has_clips(jobs, name) or _photos(jobs, name)]
+    values: dict[str, Any] = {"datasets": datasets, "copied": None, "name": "", "only_photos": False}
     if copy:
         copied = jobs.get_run(copy).record
         dataset = next((name for name in copied.reads if name in datasets), "")
@@ -41,6 +42,9 @@ def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str) -> dict[st
     elif dataset:
         jobs.check_has_dataset(dataset)
         values |= {"models": starting_models(jobs), "name": jobs.free_name(f"{dataset}-model")}
+        photos = _photos(jobs, dataset)
+        values |= {"loras": starting_loras(jobs), "photos": photos}
+        values["only_photos"] = photos and not _has_clips(jobs, dataset)
     if not dataset:
         return values | {"dataset": "", "runs": []}
     runs = [job for job in listed if job.record.kind == "run" and dataset in job.record.reads]
@@ -58,6 +62,12 @@ def _has_clips(jobs: Jobs, job: str) -> bool:
     with suppress(JobError, OSError):  # the page Jobs says what is wrong with it
         return jobs.progress(job)[1].clips > 0
     return False
+
+
+def _photos(jobs: Jobs, job: str) -> list[str]:
+    with suppress(OSError):
+        return photo_names(jobs.storage(job))
+    return []
 
 
 def _row(job: Job) -> RunRow:

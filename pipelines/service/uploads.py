@@ -24,6 +24,7 @@ from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.removed import read_removed
 from pipelines.inputs.upload_captions import MOST_BYTES, UploadedCaptions
 from pipelines.inputs.uploads import CAPTION_SUFFIXES, FOLDER, upload_name
+from pipelines.service import _photos
 from pipelines.service.jobs import JobError, Jobs
 from pipelines.service.record import Record
 
@@ -60,11 +61,14 @@ class Uploads:
         self._arriving: Counter[str] = Counter()
         self._at_most: dict[str, int] = {}  # bytes by owner, so that the folders are not listed for every file
 
-    def check(self, job: str, sizes: Mapping[str, int], checksums: Mapping[str, int] | None = None) -> Needed:
+    def check(
+        self, job: str, sizes: Mapping[str, int], checksums: Mapping[str, int] | None = None, photo_bytes: int = 0
+    ) -> Needed:
         """Say which of these files to send, and hold back the captions of refused videos.
 
         Args:
             checksums: the CRC-32 of some of the files.
+            photo_bytes: of the photos that are sent beside them.
 
         Raises:
             JobError: as `receive`, for all of them together.
@@ -90,8 +94,9 @@ class Uploads:
             refused = captions.refused().difference(needed.unconfirmed)
             needed.left_out |= dict.fromkeys(captions.unwanted_sidecars(needed.missing, refused, removed), _HELD_BACK)
         needed.missing = [name for name in needed.missing if name not in needed.left_out]
+        new_bytes = sum(sizes[name] for name in {*needed.missing} - {*needed.unconfirmed})
         with self._lock:
-            self._check_room(record.owner, sum(sizes[name] for name in {*needed.missing} - {*needed.unconfirmed}))
+            self._check_room(record.owner, new_bytes + photo_bytes)
         return needed
 
     async def receive(self, job: str, name: str, size: int, chunks: AsyncIterable[bytes]) -> None:
@@ -109,6 +114,19 @@ class Uploads:
             with _writing(job, name), await asyncio.to_thread(self._staging_file, job) as file:
                 await _read_body(name, size, chunks, file.write)
                 await asyncio.to_thread(self._commit, record, name, file)
+        finally:
+            await asyncio.to_thread(self._release, record.owner, size)
+
+    async def receive_photo(self, job: str, name: str, size: int, chunks: AsyncIterable[bytes]) -> str:
+        """Store a photo, or the caption of a stored one, and return its name in the job. Raises as `receive`."""
+        if why := _why_unfit_name(name):
+            raise JobError(422, f"{name!r}: {why}")
+        _photos.check_fit(name, size)
+        record = await asyncio.to_thread(self._admit, job, size)
+        try:
+            with _writing(job, name), await asyncio.to_thread(self._staging_file, job) as file:
+                await _read_body(name, size, chunks, file.write)
+                return await asyncio.to_thread(self._commit_photo, record, name, file)
         finally:
             await asyncio.to_thread(self._release, record.owner, size)
 
@@ -171,8 +189,9 @@ class Uploads:
     def _check_room(self, owner: str, size: int) -> None:
         limit = self._jobs.upload_limit
         if owner not in self._at_most or self._at_most[owner] + size > limit:
-            own = [job.record.id for job in self._jobs.list() if job.record.owner == owner]
-            stored = sum(sum(stored_sizes(self._jobs.storage(job)).values()) for job in own)
+            own = [self._jobs.storage(job.record.id) for job in self._jobs.list() if job.record.owner == owner]
+            stored = sum(sum(stored_sizes(storage).values()) for storage in own)
+            stored += sum(sum(stored_sizes(storage, _photos.FOLDER).values()) for storage in own)
             self._at_most[owner] = stored + self._arriving[owner]
         if self._at_most[owner] + size > limit:
             left = formatting.size(max(0, limit - self._at_most[owner]))
@@ -185,16 +204,25 @@ class Uploads:
         folder = storage.path() if storage.is_local else None
         return tempfile.NamedTemporaryFile(prefix=f"{TEMPORARY_PREFIX}upload-", dir=folder)
 
-    def _commit(self, record: Record, name: str, file: IO[bytes]) -> None:
+    def _whole_file(self, record: Record, name: str, file: IO[bytes]) -> Path:
         if self._jobs.check_takes_uploads(record.id).epoch != record.epoch:
             raise JobError(409, f"{record.id} was deleted while {name} arrived")
         file.flush()
         storage, staged = self._jobs.storage(record.id), Path(file.name)
+        if storage.is_local:  # a temporary file is private, and the cluster may run as another user
+            staged.chmod(storage.local("job.yaml").stat().st_mode)
+        return staged
+
+    def _commit_photo(self, record: Record, name: str, file: IO[bytes]) -> str:
+        staged = self._whole_file(record, name, file)
+        _photos.check_unread(self._jobs, record.id)
+        return _photos.store(self._jobs.storage(record.id), name, staged)
+
+    def _commit(self, record: Record, name: str, file: IO[bytes]) -> None:
+        storage, staged = self._jobs.storage(record.id), self._whole_file(record, name, file)
         if not has_films_name(name):
             self._commit_captions(record.id, name, staged.read_bytes())
             return
-        if storage.is_local:  # a temporary file is private, and the cluster may run as another user
-            staged.chmod(storage.local("job.yaml").stat().st_mode)
         storage.create_from(f"{FOLDER}/{name}", staged)
         with self._changing_captions(record.id) as captions:
             captions.note_video(name)
@@ -246,11 +274,11 @@ def _stored_checksum(storage: Storage, name: str) -> int:
     return checksum
 
 
-def stored_sizes(storage: Storage) -> dict[str, int]:
+def stored_sizes(storage: Storage, folder: str = FOLDER) -> dict[str, int]:
     """Return the bytes of a job's uploads, by name."""
     storage.fs.invalidate_cache()
-    found = storage.fs.find(storage.path(FOLDER), detail=True)
-    return {path.removeprefix(f"{storage.path(FOLDER)}/"): int(entry["size"]) for path, entry in found.items()}
+    found = storage.fs.find(storage.path(folder), detail=True)
+    return {path.removeprefix(f"{storage.path(folder)}/"): int(entry["size"]) for path, entry in found.items()}
 
 
 def _stored_size(storage: Storage, name: str) -> int | None:
@@ -267,8 +295,7 @@ def _removed_names(storage: Storage) -> set[str]:
     return {name for each in removed if (name := upload_name(storage, each.source_uri))}
 
 
-def _why_unfit(name: str, size: int) -> str:
-    """Return why no job takes this file, or nothing."""
+def _why_unfit_name(name: str) -> str:
     if not is_unicode(name) or any(character < " " or character == "\\" for character in name) or "::" in name:
         return "its name has a control character, a backslash or ::; rename it"
     parts = name.split("/")
@@ -276,6 +303,13 @@ def _why_unfit(name: str, size: int) -> str:
         return "a part of its path is empty or begins with a dot; rename it"
     if len(name.encode()) > _NAME_BYTES or any(len(part.encode()) > _PART_BYTES for part in parts):
         return "its name is too long; rename it"
+    return ""
+
+
+def _why_unfit(name: str, size: int) -> str:
+    """Return why no job takes this file, or nothing."""
+    if why := _why_unfit_name(name):
+        return why
     if not has_films_name(name) and not name.lower().endswith(CAPTION_SUFFIXES):
         return "it is neither a video nor a file of captions, and archives are not unpacked"
     if not has_films_name(name) and size > MOST_BYTES:

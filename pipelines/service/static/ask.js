@@ -8,7 +8,7 @@ async function request(method, path, body) {
   if (answer.ok) return answer;
   if (answer.status === 401) location.assign(`${ROOT}/login?next=${encodeURIComponent(location.pathname + location.search)}`);
   const data = await answer.json().catch(() => ({detail: `the proxy answers ${answer.status}`}));
-  throw Object.assign(new Error(data.detail), {faults: data.faults});
+  throw Object.assign(new Error(data.detail), {faults: data.faults, status: answer.status});
 }
 
 export async function ask(method, path, body) {

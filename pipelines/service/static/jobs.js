@@ -7,7 +7,7 @@ const list = document.getElementById("jobs"), form = document.getElementById("su
 const trouble = document.getElementById("trouble"), said = document.getElementById("said");
 const search = document.getElementById("search"), sort = document.getElementById("sort"), pause = document.getElementById("pause");
 const shown = new Map();
-const POLL_MS = 2000, NODES_UNFOLDED = 4;
+const POLL_MS = 2000, NODES_UNFOLDED = 4, TOO_LARGE = 413;
 const ENDED = ["succeeded", "failed", "cancelled"], ACTIVE = ["running", "starting", "stopping"];
 const STATES = [...ACTIVE, "uploading", "queued", "failed", "cancelled", "succeeded"];
 const ACTIONS = {curate: "submitted", add: "videos added", score: "scores added", resume: "resumed", train: "submitted"};
@@ -107,9 +107,20 @@ const chosen = form && pickerOf(form, form.elements["input.uris"]);
 function uploadTo(job) {
   const parts = draw(job, null);
   arrange();
-  const {adding, picker} = openAdding(parts);
+  const {adding, picker} = openAdding(parts, error => withdraw(job.id, picker, error));
   picker.takeFrom(chosen);
   adding.requestSubmit();
+}
+
+// A new job whose files are over the limit has got none of them, so it goes back into the form.
+async function withdraw(id, picker, error) {
+  chosen.takeFrom(picker);
+  document.getElementById("new").open = true;
+  Object.assign(said, {className: "said bad", textContent: error.message});
+  await ask("POST", `/api/jobs/${id}/cancel`);
+  await ask("DELETE", `/api/jobs/${id}`);
+  shown.delete(id);
+  arrange();
 }
 
 form?.addEventListener("submit", async event => {
@@ -131,7 +142,7 @@ form?.addEventListener("submit", async event => {
   }
 });
 
-function openAdding(parts) {
+function openAdding(parts, whenTooLarge) {
   const adding = document.getElementById("adding").content.firstElementChild.cloneNode(true);
   const {id} = parts.job, isWaiting = parts.job.state === "uploading";
   const fields = adding.querySelector("fieldset"), fault = adding.querySelector(".said");
@@ -145,12 +156,16 @@ function openAdding(parts) {
     const stateBefore = parts.job.state, isCancelled = () => parts.job.state === "cancelled" && stateBefore !== "cancelled";
     try {
       if (hasFiles) parts.uploaded.textContent = await picker.send(id, isCancelled);
-      await ask("POST", `/api/jobs/${id}/inputs`, {uris, uploads: hasFiles || (isWaiting && !uris.length)});
+      const hasVideos = hasFiles && !picker.hasOnlyPhotos; // photos are not curated
+      if (hasVideos || uris.length || !hasFiles) await ask("POST", `/api/jobs/${id}/inputs`, {uris, uploads: hasVideos || (isWaiting && !uris.length)});
       adding.remove();
+      parts.progress = null; // so that an ended job's photos are counted again
       refresh();
     } catch (error) {
       fault.textContent = error.message;
+      if (error.status === TOO_LARGE && whenTooLarge) await whenTooLarge(error).catch(() => {}); // the row then stays
     }
+    whenTooLarge = null; // on a second attempt, the job may have files
     fields.disabled = parts.add.disabled = false;
   });
   return {adding, picker};
@@ -219,6 +234,7 @@ function resultWords(progress) {
 }
 
 function statusWords(job, progress) {
+  if (job.state === "uploading" && progress?.photos) return "Train on its photos, or add videos.";
   const facts = [job.waits_for && `It ${job.waits_for}.`, progress?.stage];
   if (progress?.video_hours_per_hour) facts.push(`${progress.video_hours_per_hour.toFixed(1)} video-hours per hour`);
   if (progress?.stage === "curating" && progress.left_s !== null) facts.push(`about ${clock(progress.left_s)} left`);
@@ -268,14 +284,14 @@ function draw(job, progress) {
   if (isRun) drawTraining(parts, job, progress?.training);
   else if (progress) {
     const videos = progress.sources ? `${count(progress.sources_done)} of ${counted(progress.sources, "video")}` : counted(progress.sources_done, "video");
-    parts.result.textContent = resultWords(progress);
+    parts.result.textContent = [resultWords(progress), progress.photos && counted(progress.photos, "photo")].filter(Boolean).join(", and ");
     parts.counts.textContent = progress.sources || progress.sources_done ? `${videos} done${progress.video_s ? `, ${clock(progress.video_s)} long` : ""}` : "";
     parts.errors.textContent = errorWords(progress);
     parts.bar.max = progress.sources || 1;
     parts.bar.value = progress.sources ? progress.sources_done : 0;
   }
   parts.bar.hidden = !ACTIVE.includes(job.state);
-  parts.train.hidden = !progress?.kept?.clips || list.dataset.may !== "true";
+  parts.train.hidden = !(progress?.kept?.clips || (progress?.photos && !ACTIVE.includes(job.state))) || list.dataset.may !== "true";
   parts.live.hidden = isRun || ended || ["queued", "uploading"].includes(job.state);
   parts.open.hidden = !isRun && !progress?.sources_done; // without clips its pages say what went wrong
   parts.cancel.hidden = ended || !mine;

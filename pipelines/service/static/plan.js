@@ -3,6 +3,7 @@ import {ROOT} from "./ask.js";
 import {make} from "./make.js";
 import {bytes, count, counted} from "./words.js";
 
+const CUDA_BYTES = 1e9; // assumed for CUDA's context and workspaces, beside the tensors
 const table = document.getElementById("plan"), notes = document.getElementById("notes");
 
 function clips({clips, left_out}) {
@@ -13,6 +14,14 @@ function clips({clips, left_out}) {
 function length({steps, global_batch, clips}) {
   return `${counted(steps, "step")} of ${counted(global_batch, "clip")}, so it sees each clip ${counted(Math.round(10 * steps * global_batch / clips) / 10, "time")}`;
 }
+
+function memory({memory_bytes, host_bytes}, hasGpus) {
+  if (memory_bytes === null) return "checked when it starts";
+  if (!hasGpus) return `about ${bytes(host_bytes)} for each worker (estimated)`;
+  return `at least ${bytes(memory_bytes + CUDA_BYTES)} on each GPU, and about ${bytes(host_bytes)} on its host (estimated)`;
+}
+
+export const markOutdated = () => table.classList.add("outdated");
 
 export function clearPlan() {
   table.hidden = true;
@@ -27,11 +36,13 @@ export function showPlan({stages, cpus, gpus}, dataset, decision) {
     "Held out": stage => stage.held_out ? counted(stage.held_out, "clip") : "no clip, so there is no held-out loss",
     "Shapes": stage => stage.shapes.map(({frames, width, height}) => `${counted(frames, "frame")} of ${width} × ${height}`).join("; "),
     "Length": length,
-    "Memory": ({memory_bytes}) => memory_bytes === null ? "checked when it starts" : `at least ${bytes(memory_bytes)} for each ${gpus ? "GPU" : "worker"} (estimated)`,
+    "Memory": stage => memory(stage, gpus > 0),
+    ...stages.every(stage => stage.disk_bytes) && {Disk: stage => `up to ${bytes(stage.disk_bytes)} (estimated)`},
   };
   table.replaceChildren(...Object.entries(rows).map(([title, words]) => make("tr", {}, make("td", {}, title), ...stages.map(stage => make("td", {}, words(stage))))));
   table.append(make("tr", {}, make("td", {}, "Runs on"), make("td", {colSpan: stages.length}, gpus ? counted(gpus, "GPU") : `${counted(cpus, "CPU")}, without a GPU`)));
   table.hidden = false;
+  table.classList.remove("outdated");
   notes.replaceChildren(...[...new Set(stages.flatMap(stage => stage.warnings))].map(warning => make("li", {}, warning)));
   if (stages.some(stage => stage.lacks_captions)) {
     const offer = make("a", {href: `${ROOT}/d/${dataset}/browse?${new URLSearchParams({decision, offer: "caption"})}`}, "Caption them");

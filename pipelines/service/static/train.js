@@ -1,17 +1,20 @@
 // The form for a new training run. Its fields make a run file, whose check fills the table; Start queues that file.
 import {ask, askText, ROOT} from "./ask.js";
-import {clearPlan, showPlan} from "./plan.js";
+import {clearPlan, markOutdated, showPlan} from "./plan.js";
 import {offerPreparing, prepare, readiness} from "./prepare.js";
 
 const form = document.getElementById("run"), said = document.getElementById("said"), query = new URLSearchParams(location.search);
-const {decision, start, folder, weights, steps, text, workers, gpus, "submit-run": submit} = form.elements;
-const name = document.getElementById("name"), {dataset, copy} = form.dataset, hold = query.get("hold");
+const {decision, start, folder, text, workers, gpus, "submit-run": submit} = form.elements;
+const {task, trigger_word, steps, prompts, photos, size, frames, weights, rank, learning_rate, lora} = form.elements;
+const name = document.getElementById("name"), {dataset, copy, onlyPhotos} = form.dataset, hold = query.get("hold");
 const PAPER_SIZES = ["mini", "tiny", "full"];
+const TASKS = {text_to_video: "Text to video", image_to_video: "Image to video"};
 const UNSAVED = "The filters that you changed are not saved, so this run does not use them. Go back, and save them first.";
-let recipe = {query: null, text: ""}, isPlanning = false, isOutdated = false, trouble = "";
+let recipe = {query: null, text: ""}, planning = null, isOutdated = false, isReady = false, takes = {text: true, photos: true}, trouble = "";
 
 const say = (message, isBad) => Object.assign(said, {className: isBad ? "said bad" : "said", textContent: message});
 const show = (field, isShown) => { field.parentElement.hidden = !isShown; };
+const isFilled = field => !field.parentElement.hidden && field.value.trim() !== "";
 
 function order() {
   const changed = [...form.querySelectorAll("[data-key]")].filter(field => field.value);
@@ -20,13 +23,38 @@ function order() {
   return {run_file: text.value, name: name.value.trim() || null, workers: workers.value, gpus: JSON.parse(gpus.value), changes};
 }
 
-// Returns null until a model is chosen.
-function recipeQuery() {
-  const wanted = {...decision.value && {export: decision.value}, ...hold && {hold}};
-  if (PAPER_SIZES.includes(start.value)) return String(new URLSearchParams({...wanted, size: start.value}));
+// Returns null until a model is chosen. An empty field is left to the recipe.
+function recipeOrder() {
+  const wanted = {job: dataset, ...decision.value && {export: decision.value}, ...hold && {hold}};
+  if (PAPER_SIZES.includes(start.value)) return {...wanted, size: start.value};
   const model = start.value === "other" ? folder.value.trim() : start.value;
-  const choices = {start: model, all_weights: weights.value === "all", global_batch: workers.value.split(":").at(-1), ...steps.value && {steps: steps.value}};
-  return model ? String(new URLSearchParams({...wanted, ...choices})) : null;
+  if (!model) return null;
+  Object.assign(wanted, {start: model, all_weights: weights.value === "all", global_batch: Number(workers.value.split(":").at(-1))});
+  for (const field of [task, trigger_word, steps, frames, rank, learning_rate, lora].filter(isFilled)) {
+    wanted[field.id] = field.type === "number" ? field.valueAsNumber : field.value.trim();
+  }
+  if (isFilled(size)) [wanted.width, wanted.height] = size.value.match(/\d+/g).map(Number);
+  if (isFilled(prompts)) wanted.prompts = prompts.value.split("\n").map(line => line.trim()).filter(Boolean);
+  return {...wanted, photos: Boolean(photos?.checked), clips: !onlyPhotos};
+}
+
+// Only the fields that apply are shown, and only those are sent.
+function showFields() {
+  const isTuned = !PAPER_SIZES.includes(start.value);
+  show(folder, start.value === "other");
+  for (const field of [task, steps]) show(field, isTuned);
+  if (photos) document.getElementById("with-photos").hidden = !isTuned || !takes.photos;
+  for (const field of [trigger_word, prompts]) show(field, isTuned && takes.text);
+  for (const field of [rank, lora]) show(field, weights.value === "lora" && !(field === rank && lora.value));
+  document.getElementById("more").hidden = !isTuned;
+}
+
+function showValues(values) {
+  task.replaceChildren(...values.tasks.map(each => new Option(TASKS[each], each, false, each === values.task)));
+  for (const field of [steps, frames, rank, learning_rate]) field.placeholder = values[field.id] ?? "";
+  size.placeholder = `${values.width} × ${values.height}`;
+  takes = {text: values.takes_text, photos: values.takes_photos};
+  showFields();
 }
 
 // A kept version of the shards is used as it is.
@@ -45,7 +73,7 @@ async function clipsAreReady() {
 }
 
 async function fillIn() {
-  const wanted = recipeQuery();
+  const order = recipeOrder(), wanted = JSON.stringify(order);
   if (wanted === recipe.query) return;
   if (text.value !== recipe.text && !confirm("Replace the run file that you have edited?")) {
     recipe.query = wanted;
@@ -54,16 +82,17 @@ async function fillIn() {
   say("Fitting the run to the clips …");
   recipe = {query: null, text: ""};
   text.value = "";
-  if (wanted) recipe = {query: wanted, text: (await ask("GET", `/api/jobs/${dataset}/recipe?${wanted}`)).run_file};
-  text.value = recipe.text;
+  if (!order) return;
+  const {run_file, values} = await ask("POST", "/api/runs/recipe", order);
+  recipe = {query: wanted, text: run_file};
+  text.value = run_file;
+  if (values && !isOutdated) showValues(values);
 }
 
 async function planOnce() {
   if (start) {
-    show(folder, start.value === "other");
-    for (const field of [weights, steps]) show(field, !PAPER_SIZES.includes(start.value));
     say("Looking at the clips …");
-    if (!await clipsAreReady()) return false;
+    if (!onlyPhotos && !await clipsAreReady()) return false;
     await fillIn();
   } else if (copy && !text.value) {
     text.value = await askText(`/jobs/${copy}/run.yaml`);
@@ -75,28 +104,32 @@ async function planOnce() {
   return true;
 }
 
-// Each check costs the service a process, so changes that come meanwhile wait for it, and then count as one.
-async function plan() {
-  submit.disabled = isOutdated = true;
-  clearPlan();
-  if (isPlanning) return;
-  isPlanning = true;
+// Changes that come during a check wait for it, and then count as one. The table and Start stay meanwhile.
+function plan() {
+  isOutdated = true;
+  markOutdated();
+  if (start) showFields();
+  planning ??= planAll().finally(() => { planning = null; });
+}
+
+async function planAll() {
   while (isOutdated) {
-    isOutdated = false;
+    isOutdated = isReady = false;
     try {
-      const isReady = form.reportValidity() && await planOnce();
-      submit.disabled = !isReady || isOutdated;
+      isReady = form.reportValidity() && await planOnce();
       say(trouble || (query.has("rules") ? UNSAVED : ""), true);
     } catch (error) {
       say(error.message, true);
     }
   }
-  isPlanning = false;
+  submit.disabled = !isReady;
+  if (!isReady) clearPlan();
 }
 
 form.addEventListener("change", ({target}) => {
-  if (target.id === "chosen-dataset") location.assign(`${ROOT}/jobs/${target.value}/train`);
-  else if (target !== name || submit.disabled) plan();
+  if (target.id === "chosen-dataset") return location.assign(`${ROOT}/jobs/${target.value}/train`);
+  if (target === start || target === folder) task.selectedIndex = -1; // another model has other tasks
+  if (target !== name || !isReady) plan();
 });
 document.getElementById("check").onclick = plan;
 
@@ -110,6 +143,8 @@ document.getElementById("prepare").onclick = async () => {
 
 form.addEventListener("submit", async event => {
   event.preventDefault();
+  await planning; // a field that is left by a click on Start has just changed
+  if (!isReady || submit.disabled) return;
   submit.disabled = true;
   say("Putting it into the queue …");
   try {

@@ -1,10 +1,10 @@
 // Choosing files or a folder, and sending those that a job does not have yet.
 import {ask, ROOT} from "./ask.js";
+import {CAPTIONS, isPhoto, listChosen, sidecarsOf, stemOf, withoutPhotos} from "./chosen.js";
 import {bytes, counted} from "./words.js";
 
-const CHECKED_AT_ONCE = 1000, NAMES_SHOWN = 5;
+const CHECKED_AT_ONCE = 1000, NAMES_SHOWN = 5, UNFIT = 422;
 const CANCELLED = "The upload was cancelled. Press Add to send the rest.";
-const CAPTIONS = /\.(txt|text|prompt|caption|jsonl?|[ct]sv|parquet|xlsx)$/i;
 const CRC_TABLE = Int32Array.from({length: 256}, (_, byte) => {
   let crc = byte;
   for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? 0xedb88320 ^ (crc >>> 1) : crc >>> 1;
@@ -40,15 +40,15 @@ async function* filesBelow(entry) {
   }
 }
 
-function put(job, name, file, showSent, isCancelled) {
+function put(path, name, file, showSent, isCancelled) {
   return new Promise((done, fail) => {
     const request = new XMLHttpRequest(); // fetch does not say how much it has sent
-    request.open("PUT", `${ROOT}/api/jobs/${job}/uploads?${new URLSearchParams({name})}`);
+    request.open("PUT", `${ROOT}${path}?${new URLSearchParams({name})}`);
     request.responseType = "json";
     request.upload.onprogress = event => isCancelled() ? request.abort() : showSent(event.loaded);
-    request.onabort = done;
+    request.onabort = () => done(null);
     request.onerror = () => fail(new Error("the connection was lost, or the file cannot be read"));
-    request.onload = () => request.status === 204 ? done() : fail(new Error(request.response?.detail ?? `the proxy answers ${request.status}`));
+    request.onload = () => request.status < 300 ? done(request.response) : fail(Object.assign(new Error(request.response?.detail ?? `the proxy answers ${request.status}`), {status: request.status}));
     request.send(file);
   });
 }
@@ -105,6 +105,7 @@ export class Picker {
   #draw() {
     const files = [...this.files.values()];
     this.status.textContent = files.length ? [`${counted(files.length, "file")}, ${bytes(sizeOf(files))}.`, ...leftOutWords(this.#twins)].join(" ") : "";
+    listChosen(this.node.querySelector("table"), this.files);
     this.node.querySelector(".clear").hidden = !files.length;
     this.changed();
   }
@@ -120,15 +121,20 @@ export class Picker {
     this.#draw();
   }
 
+  get hasOnlyPhotos() {
+    return this.files.size > 0 && withoutPhotos(this.files).every(name => CAPTIONS.test(name)) && [...this.files.keys()].some(isPhoto);
+  }
+
   // Returns what happened, in words. Throws if a file has not arrived; the next call then sends only those.
   async send(job, isCancelled) {
     sending++;
     try {
       const {missing, arrived, leftOut} = await this.#check(job, isCancelled);
-      await this.#sendAll(job, missing, isCancelled);
+      const refused = await this.#sendAll(job, missing, isCancelled), sent = missing.length - refused.length;
+      leftOut.push(...refused);
       const before = arrived.length ? [`${counted(arrived.length, "video")} had arrived before.`] : [];
-      const words = [`Uploaded ${counted(missing.length, "file")}.`, ...before, ...leftOutWords(leftOut)].join(" ");
-      if (!missing.length && !arrived.length) throw new Error(words);
+      const words = [`Uploaded ${counted(sent, "file")}.`, ...before, ...leftOutWords(leftOut)].join(" ");
+      if (!sent && !arrived.length) throw new Error(words);
       return words;
     } finally {
       sending--;
@@ -139,10 +145,11 @@ export class Picker {
 
   // Videos go first, so that the job knows which of them it refuses before their captions come.
   async #check(job, isCancelled) {
-    const names = [...this.files.keys()], found = {missing: [], arrived: [], leftOut: [...this.#twins]};
+    const names = withoutPhotos(this.files), photos = [...this.files.keys()].filter(isPhoto);
+    const found = {missing: [], arrived: [], leftOut: [...this.#twins]}, photo_bytes = sizeOf(photos.map(name => this.files.get(name)));
     const check = async (some, checksums = {}) => {
       const sizes = Object.fromEntries(some.map(name => [name, this.files.get(name).size]));
-      const answer = await ask("POST", `/api/jobs/${job}/uploads/check`, {sizes, checksums});
+      const answer = await ask("POST", `/api/jobs/${job}/uploads/check`, {sizes, checksums, photo_bytes});
       found.missing.push(...answer.missing.filter(name => !answer.unconfirmed.includes(name)));
       found.arrived.push(...answer.arrived);
       found.leftOut.push(...Object.entries(answer.left_out));
@@ -155,11 +162,20 @@ export class Picker {
     for (const kind of [names.filter(name => !CAPTIONS.test(name)), names.filter(name => CAPTIONS.test(name))]) {
       for (let first = 0; first < kind.length; first += CHECKED_AT_ONCE) await check(kind.slice(first, first + CHECKED_AT_ONCE));
     }
+    if (!names.length) await check([]);
+    found.missing.push(...photos);
     return found;
   }
 
+  async #sendPhoto(job, name, showSent, isCancelled) {
+    const path = `/api/jobs/${job}/photos`, [caption] = sidecarsOf(name, this.files);
+    const stored = await put(path, name, this.files.get(name), showSent, isCancelled);
+    if (stored && caption) await put(path, `${stemOf(stored.name)}.txt`, this.files.get(caption), () => {}, isCancelled);
+  }
+
+  // Returns the photos that cannot be read, with the reasons. Sending them again would not help.
   async #sendAll(job, names, isCancelled) {
-    const total = sizeOf(names.map(name => this.files.get(name))), failed = [];
+    const total = sizeOf(names.map(name => this.files.get(name))), failed = [], refused = [];
     let before = 0;
     Object.assign(this.bar, {hidden: false, max: total || 1});
     for (const [index, name] of names.entries()) {
@@ -168,11 +184,18 @@ export class Picker {
         this.status.textContent = `${bytes(before + sent)} of ${bytes(total)} · file ${index + 1} of ${names.length}: ${name}`;
       };
       showSent(0);
-      await put(job, name, this.files.get(name), showSent, isCancelled).catch(error => failed.push(`${name}: ${error.message}`));
+      try {
+        if (isPhoto(name)) await this.#sendPhoto(job, name, showSent, isCancelled);
+        else await put(`/api/jobs/${job}/uploads`, name, this.files.get(name), showSent, isCancelled);
+      } catch (error) {
+        if (isPhoto(name) && error.status === UNFIT) refused.push([name, error.message.replace(`${name}: `, "")]);
+        else failed.push(`${name}: ${error.message}`);
+      }
       if (isCancelled()) throw new Error(CANCELLED);
       before += this.files.get(name).size;
     }
     if (failed.length) throw new Error(`${counted(failed.length, "file")} of ${names.length} did not arrive (${failed[0]}). Press Add to send the rest.`);
+    return refused;
   }
 }
 

@@ -44,7 +44,7 @@ def main(folder: Path) -> None:
             found["page_may_change"][user] = Client.instances[page].request.scope["may_change"]
         found["export"] = export_on_the_page(http, tokens, long_dataset(folder / "data/job"))
         writing = [route for route in routes_of(app) if not route.startswith(("GET ", "OPTIONS "))]
-        for route in sorted(writing, key=lambda route: route.startswith("DELETE ")):
+        for route in sorted(writing, key=lambda route: route == "DELETE /api/jobs/{job}"):
             method, path = re.sub(r"\{[^}]*\}", "job", route).split()
             found["writes"][route] = {
                 user: http.request(method, path, headers=headers, json={}).status_code

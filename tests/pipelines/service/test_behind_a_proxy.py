@@ -29,7 +29,7 @@ from tests.pipelines.service.test_service_https import clipmill as command
 from tests.synthetic import make_dataset
 
 pytestmark = pytest.mark.timeout(600)
-LINKS = "[...document.querySelectorAll('a[href], form[action]')].map(each => each.href ?? each.action)"
+LINKS = "[...document.querySelectorAll('a[href]:not(#ray), form[action]')].map(each => each.href ?? each.action)"
 
 
 @pytest.fixture(scope="module")
@@ -250,16 +250,17 @@ def test_a_folder_is_uploaded_and_only_what_did_not_arrive_is_sent_again(
             page.get_by_role("button", name="Choose a folder").click()
         chooser.value.set_files(tmp_path / "trip")
         expect(page.locator("#submit output")).to_have_text("5 files, 3.1 MB.")
+        expect(page.locator("#submit .chosen tr", has_text="b.mp4")).to_contain_text("no caption")
         page.locator("[name='output']").fill("phone")
         page.get_by_role("button", name="Submit").click()
         job = page.locator("[data-job='phone']")
-        expect(job).to_contain_text("1 file of 4 did not arrive (trip/b.mp4")
+        expect(job).to_contain_text("1 file of 5 did not arrive (trip/b.mp4")
         expect(job.locator(".state")).to_have_text("uploading")
         sent.clear()
         job.get_by_role("button", name="Add", exact=True).click()
         expect(job.locator(".state")).to_have_text("starting")
-        expect(job).to_contain_text("2 videos had arrived before. Left out trip/photo.jpg: it is neither a video")
-        assert sorted(sent) == ["a.txt", "b.mp4"]
+        expect(job).to_contain_text("2 videos had arrived before. Left out trip/photo.jpg: it is no image")
+        assert sorted(sent) == ["a.txt", "b.mp4", "photo.jpg"]
     stored = folder / "data/phone/uploads/trip"
     assert {str(path.relative_to(stored)): path.read_bytes() for path in stored.rglob("*.*")} == files
 

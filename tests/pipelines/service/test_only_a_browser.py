@@ -4,12 +4,15 @@ import os
 import re
 import subprocess
 import sys
+import tarfile
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
+import yaml
+from PIL import Image
 from playwright.sync_api import Browser, Locator, Page, expect
 from playwright.sync_api import TimeoutError as PlaywrightTimeout
 
@@ -34,6 +37,7 @@ LAPTOP, PHONE = {"width": 1400, "height": 900}, {"width": 390, "height": 800}
 @pytest.fixture
 def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Proxied]:
     ClipShape(9, 32, 48, 15.0).save(write_wan(tmp_path / "models/wan"))
+    ClipShape(9, 64, 96, 15.0).save(write_wan(tmp_path / "models/wan-5b", "2.2"))
     tiny_random_model("image_to_video", frames=3).save(tmp_path / "models/svd")
     for name in ("RAY_ADDRESS", "RAY_AUTH_MODE"):
         monkeypatch.delenv(name, raising=False)
@@ -89,12 +93,13 @@ def succeeds(state: Locator) -> None:
     expect(state).to_have_text("succeeded")
 
 
-def upload(page: Page, files: list[Path]) -> None:
+def upload(page: Page, files: list[Path], looks: Looks) -> None:
     page.get_by_text("New job").click()
     with page.expect_file_chooser() as chooser:
         page.get_by_role("button", name="Choose files").click()
     chooser.value.set_files(files)
     page.locator("[name='output']").fill("phone")
+    looks.at(page, "chosen")
     page.locator("[name='decision.preset']").select_option("off")  # test patterns are not clean footage
     page.get_by_text("More: cuts").click()
     page.locator("[name='scores.text.implementation']").select_option("off")
@@ -119,7 +124,7 @@ def watch_sample(page: Page) -> None:
     expect(page.locator("#samples").get_by_role("button", name="Delete")).to_be_visible(timeout=PATIENCE_MS)
     assert page.locator("#samples video").count() == 2, page.inner_text("#samples")
     page.locator("#samples").scroll_into_view_if_needed()
-    for file in ("trained", "start"):
+    for file in ("step-4", "start"):
         wait_until_it_plays(page, f"#samples video[src$='{file}.mp4']")
 
 
@@ -127,7 +132,7 @@ def test_a_phones_videos_become_a_model_that_is_prompted(served: Proxied, browse
     looks = Looks(SCREENSHOTS / "only-a-browser")
     with served.logged_in(browser, "/jobs") as page:
         page.set_default_timeout(PATIENCE_MS)
-        upload(page, phone_videos(tmp_path / "camera"))
+        upload(page, phone_videos(tmp_path / "camera"), looks)
         looks.at(page, "jobs")
         page.locator("[data-job='phone']").get_by_role("link", name="Results").click()
         page.get_by_role("link", name="Check the kept clips").click()
@@ -152,6 +157,7 @@ def test_a_phones_videos_become_a_model_that_is_prompted(served: Proxied, browse
         looks.at(page, "run")
 
         page.goto(f"{served.url}/jobs/phone/train")
+        page.get_by_text("Size, rank and learning rate").click()
         page.get_by_label("What to train").select_option("all")
         choose_run(page, "svd", "images")
         start_run(page, "images")
@@ -177,4 +183,90 @@ def test_a_phones_videos_become_a_model_that_is_prompted(served: Proxied, browse
         expect(page.locator("#runs tr").nth(1)).to_contain_text(re.compile("images-copy.*1e-07", re.DOTALL))
         page.locator("#plan").wait_for()
         looks.at(page, "runs")
+    assert looks.faults == []
+
+
+def phone_photos(folder: Path) -> list[Path]:
+    folder.mkdir()
+    for colour in ("orange", "purple"):
+        Image.new("RGB", (192, 128), colour).save(folder / f"{colour}.jpg")
+        (folder / f"{colour}.txt").write_text(f"a photo of {colour}")
+    return sorted(folder.iterdir())
+
+
+def test_a_lora_for_images_is_stopped_and_its_better_step_is_taken_home(
+    served: Proxied, browser: Browser, tmp_path: Path
+) -> None:
+    looks, run = Looks(SCREENSHOTS / "take-it-home"), tmp_path / "data/mine"
+    with served.logged_in(browser, "/jobs") as page:
+        page.set_default_timeout(PATIENCE_MS)
+        upload(page, [*phone_videos(tmp_path / "camera"), *phone_photos(tmp_path / "photos")], looks)
+        expect(page.locator("#totals")).to_contain_text("CPUs busy")
+        expect(page.locator("#ray")).to_be_hidden()  # it is at the server's 127.0.0.1
+        page.locator("[data-job='phone']").get_by_role("link", name="Train").click()
+        page.get_by_label("Model to start from").select_option(label="models/wan-5b")
+        page.get_by_role("button", name="Prepare the clips").click()
+        page.get_by_label("What it makes").select_option(label="Image to video")
+        page.get_by_text("Size, rank and learning rate").click()
+        fields = {"Trigger word": "ohwx", "Length, in steps": "200", "Name of the run": "mine", "Rank": "4"}
+        fields |= {"Prompts for validation": "a clock ticks", "Size, width": "32x32", "Frames": "5"}
+        for label, value in (fields | {"Learning rate": "0.01"}).items():
+            page.get_by_label(label).fill(value)
+        page.get_by_text("See the photos").click()
+        expect(page.locator("#plan")).to_contain_text(re.compile("5 frames of 32 × 32"), timeout=PATIENCE_MS)
+        expect(page.locator("#plan")).not_to_have_class(re.compile("outdated"), timeout=PATIENCE_MS)
+        looks.at(page, "train")
+        start_run(page, "mine")
+
+        page.locator("#saved video").nth(1).wait_for()
+        page.locator("#summary time").wait_for()
+        page.get_by_role("button", name="Stop").click()
+        expect(page.locator("#summary .state")).to_have_text("stopped", timeout=PATIENCE_MS)
+        settings = yaml.safe_load((run / "config.yaml").read_text())
+        (stage,) = settings["stages"]
+        assert (stage["task"], stage["trigger_word"], stage["lora"]["rank"]) == ("image_to_video", "ohwx", 4)
+        assert settings["data"]["shards"][-1].endswith("/phone/photos")
+
+        page.get_by_label("Image: choose one").set_input_files(tmp_path / "photos/purple.jpg")
+        page.get_by_alt_text("The chosen image").wait_for()
+        page.get_by_label("Prompt").fill("it turns")
+        for box in page.locator("#try fieldset input").all():
+            box.set_checked(box.get_attribute("value") in ("20", "40"))
+        page.get_by_role("button", name="Generate").click()
+        expect(page.locator("#samples").get_by_role("button", name="Delete")).to_be_visible(timeout=PATIENCE_MS)
+        assert page.locator("#samples video").count() == 3, page.inner_text("#samples")
+        expect(page.locator("#samples b")).to_have_text("ohwx, it turns")
+        page.locator("#samples").scroll_into_view_if_needed()
+        wait_until_it_plays(page, "#samples video[src$='step-40.mp4']")
+        assert len({path.read_bytes() for path in tmp_path.glob("data/sample-*/*.mp4")}) == 3
+        looks.at(page, "run")
+        with page.expect_download() as download:
+            page.get_by_role("link", name="Download step 20").click()
+        with tarfile.open(download.value.path()) as tar:
+            weights = tar.extractfile("mine-01-lora-step-20/pytorch_lora_weights.safetensors").read()
+        assert weights == (run / "01-lora/steps/step-00000020/pytorch_lora_weights.safetensors").read_bytes()
+
+        stopped_at = int(page.locator("#saved figure").last.get_attribute("data-step"))
+        page.get_by_label("Length, in steps").fill(str(stopped_at + 1))
+        page.get_by_role("button", name="Resume").click()
+        succeeds(page.locator("#summary .state"))
+        expect(page.locator("#saved figure").last).to_have_attribute("data-step", str(stopped_at + 1))
+
+        page.goto(f"{served.url}/d/phone/export")
+        page.locator("#write").click()
+        page.get_by_role("link", name="Download").wait_for()
+        page.screenshot(path=looks.folder / "export.png")
+        with page.expect_download() as download:
+            page.get_by_role("link", name="Download").click()
+        with tarfile.open(download.value.path()) as tar:
+            assert "phone-musubi-tuner-wan/dataset.toml" in tar.getnames()
+
+        page.goto(f"{served.url}/d/phone/browse")
+        page.locator(".tile").first.click()
+        page.get_by_role("button", name="Take down").click()
+        expect(page.locator("#takedown-remains")).to_contain_text("trained weights", timeout=PATIENCE_MS)
+        looks.at(page, "takedown")
+        page.get_by_role("button", name="Take it down").click()
+        expect(page.locator("#takedown-dialog")).to_contain_text("was taken down", timeout=PATIENCE_MS)
+        assert len(list(tmp_path.glob("data/phone/uploads/*.mov"))) == len(SCENES) - 1
     assert looks.faults == []

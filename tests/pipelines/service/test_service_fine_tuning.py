@@ -4,8 +4,10 @@ import shutil
 from pathlib import Path
 
 import pytest
+import torch
 import yaml
 from click.testing import CliRunner
+from safetensors.torch import save_file
 
 from model.tasks.random_model import tiny_random_model
 from model.training.family import starting_point
@@ -13,11 +15,13 @@ from model.training.run import memory_of
 from model.training.run_file.config_file import parse_config
 from pipelines.commands.main import main
 from pipelines.dashboard.run_page import differing_settings
-from pipelines.service.starting_models import starting_models
+from pipelines.service.starting_models import starting_loras, starting_models
 from tests.model.families.tiny_wan import write_wan
 from tests.pipelines.dashboard.written_runs import add_steps
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import Service, exported_job, refused
+from tests.pipelines.service.test_uploaded_photos import add_photo
+from tests.pipelines.service.test_uploads import begin
 
 pytestmark = pytest.mark.usefixtures("trainer_in_process")
 
@@ -58,12 +62,72 @@ def test_the_run_file_is_that_of_the_command_and_its_memory_that_of_the_trainer(
     assert planned["shapes"] == [{"frames": stage.frames, "width": stage.width, "height": stage.height}]
     with_weights = memory_of(config, stage, starting_point(config, stage, None), 1).total
     assert planned["memory_bytes"] == pytest.approx(with_weights, rel=0.01)
+    assert planned["host_bytes"] > planned["memory_bytes"] + 500 * 2**20, "PyTorch alone takes that"
+    assert planned["disk_bytes"] > 0
 
 
 def test_the_choices_reach_the_run_file(service: Service) -> None:
     run = yaml.safe_load(recipe(service, all_weights=True, steps=200, global_batch=2).json()["run_file"])
     (stage,) = run["stages"]
     assert (stage["steps"], stage["global_batch"], "lora" in stage, run["saving"]["every"]) == (200, 2, False, 20)
+
+
+def form(service: Service, model: str, **fields: object):
+    start = str(service.folder / "films/models" / model)
+    return service.http.post("/api/runs/recipe", json={"job": "corpus", "start": start} | fields)
+
+
+def checked_stage(service: Service, text: str) -> dict:
+    answer = service.http.post("/api/runs/check", json={"run_file": text})
+    assert answer.status_code == 200, answer.text
+    return answer.json()["stages"][0]
+
+
+def test_every_field_of_the_form_reaches_a_run_that_can_be_queued(service: Service) -> None:
+    write_wan(service.folder / "films/models/wan", "2.2")
+    add_photo(service, "a.jpg", "red", "corpus")
+    own = form(service, "wan").json()["values"]
+    assert (own["task"], own["tasks"]) == ("text_to_video", ["text_to_video", "image_to_video"])
+    fields = {"task": "image_to_video", "width": 64, "height": 32, "frames": 5, "rank": 4, "learning_rate": 1e-5}
+    words = {"trigger_word": "ohwx", "prompts": ["a dog: 犬", "ohwx runs"]}
+    made = form(service, "wan", photos=True, **fields, **words).json()
+    assert made["values"] == own | fields
+    config = parse_config(made["run_file"])
+    assert config.saving.validation_prompts == ("ohwx, a dog: 犬", "ohwx runs")
+    assert (config.stages[0].trigger_word, config.stages[0].lora.alpha) == ("ohwx", 4)
+    planned = checked_stage(service, made["run_file"])
+    assert planned["clips"] == 4
+    assert planned["shapes"] == [{"frames": frames, "width": 64, "height": 32} for frames in (5, 1)]
+
+    begin(service)
+    add_photo(service, "a.jpg", "red")
+    only_photos = {"job": "phone", "clips": False, "photos": True}
+    assert checked_stage(service, form(service, "wan", **only_photos).json()["run_file"])["clips"] == 1
+    refused(form(service, "svd", **only_photos), 422, "does not train on photos")
+    assert "<option>phone</option>" in service.http.get("/train").text
+
+
+def test_fields_that_a_model_has_no_use_for_are_left_out_and_named(service: Service) -> None:
+    add_photo(service, "a.jpg", "red", "corpus")
+    made = form(service, "svd", photos=True, trigger_word="ohwx", prompts=["a dog"]).json()
+    assert (made["values"]["takes_text"], made["values"]["takes_photos"]) == (False, False)
+    assert made["run_file"] == recipe(service).json()["run_file"]
+    refused(form(service, "svd", task="text_to_video"), 422, "is a model for image-to-video")
+    refused(form(service, "svd", width=64), 422, "both or neither")
+
+
+def test_a_lora_to_start_from_is_offered_and_must_be_allowed(service: Service) -> None:
+    start = write_wan(service.folder / "films/models/wan")
+    layer = "diffusion_model.blocks.0.self_attn.q"
+    weights = {f"{layer}.lora_A.weight": torch.ones(2, 24), f"{layer}.lora_B.weight": torch.ones(24, 2)}
+    for file in (start.with_name("style.safetensors"), service.folder / "outside.safetensors"):
+        save_file(weights, file)
+    (offered,) = starting_loras(service.jobs)
+    made = form(service, "wan", lora=offered.path).json()
+    assert (made["values"]["rank"], parse_config(made["run_file"]).stages[0].lora.start) == (2, offered.path)
+    checked_stage(service, made["run_file"])
+    refused(form(service, "wan", lora=offered.path, rank=8), 422, "has the rank 2")
+    refused(form(service, "wan", lora=str(service.folder / "outside.safetensors")), 403, "not below any of the inputs")
 
 
 def test_a_start_that_is_no_allowed_model_is_refused(service: Service) -> None:

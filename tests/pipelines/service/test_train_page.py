@@ -8,7 +8,7 @@ import yaml
 from playwright.sync_api import Browser, expect
 
 from curation.dataset.storage import Storage
-from curation.runs.sample_files import IMAGE, START, TRAINED
+from curation.runs.sample_files import IMAGE, START, step_video
 from model.tasks.random_model import tiny_random_model
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
@@ -71,7 +71,7 @@ def test_a_run_is_prepared_started_tried_and_copied(served: Proxied, browser: Br
         page.get_by_text("A worker is starting").wait_for()
         (sample,) = data.glob("sample-*")
         assert (sample / IMAGE).read_bytes().startswith(b"\xff\xd8")
-        for file in (TRAINED, START):
+        for file in (step_video(100), START):
             Storage(sample).write(file, mp4((200, 80, 40)))
         page.locator("#samples video").nth(1).scroll_into_view_if_needed()
         wait_until_it_plays(page, "#samples video")
