@@ -13,13 +13,14 @@ from model.training.tools.trained_models import model_and_loras
 
 
 class SetKeys(NamedTuple):
-    """The keys of every stage that the user has set. None leaves the recipe's value."""
+    """The keys that the user has set, for every stage. None leaves the recipe's value."""
 
     width: int | None = None
     height: int | None = None
     frames: int | None = None
     rank: int | None = None
     learning_rate: float | None = None
+    fp8: bool = False
 
 
 def form_recipe(
@@ -64,6 +65,8 @@ def _with_keys(text: str, keys: SetKeys) -> str:
     if keys == SetKeys():
         return text
     run = yaml.safe_load(text)
+    if keys.fp8:
+        run["compute"]["fp8_base"] = True
     for stage in run["stages"]:
         if keys.frames is not None:
             stage["frame_buckets"] = _lengths_below(keys.frames, stage)
@@ -71,7 +74,8 @@ def _with_keys(text: str, keys: SetKeys) -> str:
             if lora.get("start"):
                 raise ConfigError(f"rank: the LoRA to start from has the rank {lora['rank']}, which cannot change")
             lora |= {"rank": keys.rank, "alpha": lora["alpha"] * keys.rank / lora["rank"]}  # at the same scale
-        stage.update({key: value for key, value in keys._asdict().items() if value is not None and key != "rank"})
+        for key in ("width", "height", "frames", "learning_rate"):
+            stage[key] = getattr(keys, key) or stage[key]
     return yaml.safe_dump(run, sort_keys=False, allow_unicode=True, width=math.inf)
 
 

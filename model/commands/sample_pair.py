@@ -46,6 +46,7 @@ def _write_pair(folder: Path, order: SampleOrder) -> None:
     config = load_config(f"{order.output}/config.yaml")
     check_model_files(config)
     stage = config.stages[order.stage - 1]
+    is_on_gpu = default_device().type == "cuda"
     sample_of = partial(
         sample,
         prompt=order.prompt,
@@ -53,7 +54,8 @@ def _write_pair(folder: Path, order: SampleOrder) -> None:
         frames=stage.frames,
         size=(stage.width, stage.height),
         seed=order.seed,
-        dtype=torch.bfloat16 if default_device().type == "cuda" else torch.float32,
+        dtype=torch.bfloat16 if is_on_gpu else torch.float32,
+        offload=is_on_gpu,  # the card that has trained a LoRA need not hold the text encoder beside the network
     )
     trained = Path(str(stage_folder(config, order.stage)))
     if not order.steps:

@@ -86,6 +86,7 @@ class RecipeIn(BaseModel):
     start: str | None = Field(default=None, max_length=4096, description="The model's folder. All below needs it.")
     task: Task | None = None
     all_weights: bool = False
+    fp8: bool = Field(default=False, description="Sets `compute.fp8_base`.")
     steps: int | None = Field(default=None, ge=1, le=10**9)
     global_batch: int = Field(default=1, ge=1, le=10**6)
     clips: bool = True

@@ -30,9 +30,10 @@ export function clearPlan() {
 
 // `dataset` and `decision` are empty unless the form has chosen the clips.
 export function showPlan({stages, cpus, gpus}, dataset, decision) {
+  const hasPhotos = stages.some(stage => stage.shapes.some(shape => shape.frames === 1));
   const rows = {
     ...stages.length > 1 && {Stage: stage => stage.name},
-    "Clips": clips,
+    [hasPhotos ? "Clips and photos" : "Clips"]: clips,
     "Held out": stage => stage.held_out ? counted(stage.held_out, "clip") : "no clip, so there is no held-out loss",
     "Shapes": stage => stage.shapes.map(({frames, width, height}) => `${counted(frames, "frame")} of ${width} × ${height}`).join("; "),
     "Length": length,

@@ -14,7 +14,7 @@ let recipe = {query: null, text: ""}, planning = null, isOutdated = false, isRea
 
 const say = (message, isBad) => Object.assign(said, {className: isBad ? "said bad" : "said", textContent: message});
 const show = (field, isShown) => { field.parentElement.hidden = !isShown; };
-const isFilled = field => !field.parentElement.hidden && field.value.trim() !== "";
+const isFilled = field => field.value.trim() !== "";
 
 function order() {
   const changed = [...form.querySelectorAll("[data-key]")].filter(field => field.value);
@@ -29,8 +29,9 @@ function recipeOrder() {
   if (PAPER_SIZES.includes(start.value)) return {...wanted, size: start.value};
   const model = start.value === "other" ? folder.value.trim() : start.value;
   if (!model) return null;
-  Object.assign(wanted, {start: model, all_weights: weights.value === "all", global_batch: Number(workers.value.split(":").at(-1))});
-  for (const field of [task, trigger_word, steps, frames, rank, learning_rate, lora].filter(isFilled)) {
+  Object.assign(wanted, {start: model, all_weights: weights.value === "all", fp8: weights.value === "fp8", global_batch: Number(workers.value.split(":").at(-1))});
+  const ofLora = [rank, lora].filter(field => !field.parentElement.hidden);
+  for (const field of [task, trigger_word, steps, frames, learning_rate, ...ofLora].filter(isFilled)) {
     wanted[field.id] = field.type === "number" ? field.valueAsNumber : field.value.trim();
   }
   if (isFilled(size)) [wanted.width, wanted.height] = size.value.match(/\d+/g).map(Number);
@@ -38,14 +39,13 @@ function recipeOrder() {
   return {...wanted, photos: Boolean(photos?.checked), clips: !onlyPhotos};
 }
 
-// Only the fields that apply are shown, and only those are sent.
 function showFields() {
   const isTuned = !PAPER_SIZES.includes(start.value);
   show(folder, start.value === "other");
   for (const field of [task, steps]) show(field, isTuned);
   if (photos) document.getElementById("with-photos").hidden = !isTuned || !takes.photos;
   for (const field of [trigger_word, prompts]) show(field, isTuned && takes.text);
-  for (const field of [rank, lora]) show(field, weights.value === "lora" && !(field === rank && lora.value));
+  for (const field of [rank, lora]) show(field, weights.value !== "all" && !(field === rank && lora.value));
   document.getElementById("more").hidden = !isTuned;
 }
 
@@ -76,7 +76,7 @@ async function fillIn() {
   const order = recipeOrder(), wanted = JSON.stringify(order);
   if (wanted === recipe.query) return;
   if (text.value !== recipe.text && !confirm("Replace the run file that you have edited?")) {
-    recipe.query = wanted;
+    Object.assign(recipe, {query: wanted, values: null});
     return;
   }
   say("Fitting the run to the clips …");
@@ -84,9 +84,8 @@ async function fillIn() {
   text.value = "";
   if (!order) return;
   const {run_file, values} = await ask("POST", "/api/runs/recipe", order);
-  recipe = {query: wanted, text: run_file};
+  recipe = {query: wanted, text: run_file, values};
   text.value = run_file;
-  if (values && !isOutdated) showValues(values);
 }
 
 async function planOnce() {
@@ -94,6 +93,7 @@ async function planOnce() {
     say("Looking at the clips …");
     if (!onlyPhotos && !await clipsAreReady()) return false;
     await fillIn();
+    if (recipe.values && !isOutdated) showValues(recipe.values);
   } else if (copy && !text.value) {
     text.value = await askText(`/jobs/${copy}/run.yaml`);
   }
