@@ -155,7 +155,7 @@ def remove(dataset: Path) -> str:
     return done.output
 
 
-def places(names: set[str]) -> set[str]:
+def places(names) -> set[str]:
     return {"/".join(name.split("/")[: 2 if name.startswith("phone/") else 1]) for name in names}
 
 
@@ -164,6 +164,9 @@ def test_nothing_of_the_video_is_left_but_what_the_command_names(root):
     in_dataset = {"uploads", "media", "clips", "edits", "shards", "versions", "exports", "report.html"}
     elsewhere = {"merged", "latents", "preview.html", "run", "run-on-latents", "taken-away"}
     assert places(showing(root)) >= {f"phone/{name}" for name in in_dataset} | elsewhere
+    runs = [Storage(root / name) for name in ("run", "run-on-latents")]
+    encoded = [f"{Path(each.root).name}/{name}" for each in runs for name in caption_files_of(each, ids)]
+    assert places(encoded) == {"run", "run-on-latents"}
     other_samples = {name: samples(root / name) for name in ("latents", "phone/shards/default")}
     other_rows = [row for row in clipmill.open(root / "phone").to_arrow().to_pylist() if row["clip_id"] not in ids]
 
@@ -172,7 +175,7 @@ def test_nothing_of_the_video_is_left_but_what_the_command_names(root):
     said = remove(root / "phone")
     assert all(f"{trace.place}: {trace.what}" in said for trace in (*plan.deleted, *plan.remaining))
     assert places(showing(root)) == {"taken-away"}
-    assert not caption_files_of(Storage(root / "run"), ids)
+    assert not any(caption_files_of(each, ids) for each in runs)
     remaining = said.partition("What remains:")[2]
     assert f"{root}/taken-away: still holds 2 clips" in remaining
     assert all(f"{root}/{name}: trained weights" in remaining for name in ("run", "run-on-latents"))
@@ -182,7 +185,7 @@ def test_nothing_of_the_video_is_left_but_what_the_command_names(root):
         assert samples(root / name) == {key: sample for key, sample in then.items() if key not in ids}
     now = contents(root)
     for name, data in before.items():
-        is_of_others = not any(each[-24:] in name for each in ids) and not re.search("secret|captions/", name)
+        is_of_others = not any(each[-24:] in name for each in ids) and "secret" not in name and name not in encoded
         if is_of_others and (name.startswith("run") or name.endswith((".mp4", ".txt"))):
             assert now.get(name) == data, name
     rows = clipmill.open(root / "phone").to_arrow().to_pylist()
@@ -207,7 +210,7 @@ def test_a_cleared_export_is_as_a_new_one_and_cleared_latents_need_no_encoding(r
 
 
 def test_a_run_on_latents_continues_and_writes_no_more_of_the_video(root, monkeypatch, caplog):
-    update = StageTrainer.update
+    update, ids = StageTrainer.update, secret_clips(root / "phone")
 
     def removing(trainer, loader):
         result = update(trainer, loader)
@@ -218,6 +221,7 @@ def test_a_run_on_latents_continues_and_writes_no_more_of_the_video(root, monkey
     monkeypatch.setattr(StageTrainer, "update", removing)
     run(lora_run(root, "running", "latents", LORA.replace("steps: 2", "steps: 4")))
     assert "reopening it" in caplog.text
+    assert not caption_files_of(Storage(root / "running"), ids)
     assert list(root.glob("running/*/samples/*00004*.mp4"))
     assert places(showing(root)) == {"taken-away"}
 
