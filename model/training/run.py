@@ -201,19 +201,24 @@ def _train_stage(
     run_data = RunData(config.output)
     watch = DataWatch(run_data, config)
     failed = attempt.failed_layout(number)
+
+    def before_writing(data: StageData) -> None:
+        watch.add_latents(data.table)
+        on_first_rank(partial(_note_run, config, stage, data), ranks.control)
+
     trainer = prepare(
-        config, stage, folder, previous, ranks, stop_asked=attempt.stop.is_asked, below=failed, attempt=attempt
-    )
+        config, stage, folder, previous, ranks,
+        stop_asked=attempt.stop.is_asked, below=failed, attempt=attempt, before_encoding=before_writing,
+    )  # fmt: skip
     if first:
         _check_later(config, number, trainer.family, ranks, free)
-    watch.add_latents(trainer.data.table)
     assert trainer.layout is not None
     footprint, data = trainer.layout.footprint, trainer.data
 
     def on_accepted(step: int) -> None:
         attempt.note_layout(footprint)
         on_first_rank(partial(_begin_files, config, number, step), ranks.control)
-        on_first_rank(partial(_note_run, config, stage, data), ranks.control)
+        before_writing(data)
 
     has_result = True
     try:
@@ -330,6 +335,7 @@ def prepare(
     shrinks: int = 0,
     below: Footprint | None = None,
     attempt: Attempt | None = None,
+    before_encoding: Callable[[StageData], None] = lambda data: None,
 ) -> StageTrainer:
     """Everything a stage needs, checked before the first step. It writes only the run's encoded captions.
 
@@ -340,6 +346,7 @@ def prepare(
         shrinks: how often to take the next smaller layout.
         below: a layout with which a real step has run out of memory.
         attempt: of a run; it knows whether the compiler has failed before, and watches for hangs.
+        before_encoding: is called on every rank before any caption is written.
 
     Raises:
         ConfigError: sizes, ranks or memory do not fit.
@@ -374,6 +381,7 @@ def prepare(
     if model.text_encoder is not None:
         attempt.watch.mark("encoding captions")
         on_first_rank(partial(_check_resumable, config, stage, folder), ranks.control)
+        before_encoding(data)
         encode_captions(config, stage, model, data, ranks)
         torch.cuda.empty_cache()
     trainer = StageTrainer(layout.applied_to(config), stage, folder, model, data, ranks, stop_asked=stop_asked)

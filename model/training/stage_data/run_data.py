@@ -258,7 +258,7 @@ class DataWatch:
     def add_latents(self, table: SampleTable) -> None:
         """Watch the folders of latents among a stage's shards too."""
         for folder in {folder_of(table.urls[shard]) for shard in table.shards_of_latents()}:
-            self._latents[folder] = _last_removal(folder)
+            self._latents.setdefault(folder, _last_removal(folder))
             if "://" in folder:
                 self._pause_s = _STORE_POLL_S
 

@@ -171,7 +171,7 @@ def _kind(dataset: Storage, place: Storage) -> Kind | None:
         return "preview" if place.read_range("", 0, len(_PAGE_START)).lower() == _PAGE_START else None
     if place.exists(LATENTS_NOTE):
         return "latents" if _is_among(dataset, _record(place, LATENTS_NOTE).get("datasets", ())) else "export"
-    if place.exists(_RUN_FILE) or place.exists(_RUN_DATA):
+    if any(map(place.exists, (_RUN_FILE, _RUN_DATA, DATASETS))):
         return "run" if _is_among(dataset, _datasets_of_run(place)) else None
     is_inside = canonical_uri(place).startswith(f"{canonical_uri(dataset)}/exports/")
     return "own export" if is_inside else "export"

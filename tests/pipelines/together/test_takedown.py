@@ -226,6 +226,19 @@ def test_a_run_on_latents_continues_and_writes_no_more_of_the_video(root, monkey
     assert places(showing(root)) == {"taken-away"}
 
 
+def test_a_run_that_ended_after_encoding_its_captions_is_found(root, monkeypatch):
+    def fail(*_):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("model.training.run.rehearse", fail)
+    with pytest.raises(KeyboardInterrupt):
+        run(lora_run(root, "ended", "latents"))
+    ids = secret_clips(root / "phone")
+    assert caption_files_of(Storage(root / "ended"), ids)
+    remove(root / "phone")
+    assert not caption_files_of(Storage(root / "ended"), ids)
+
+
 def test_a_moved_service_loses_its_uploads_latents_and_validation_videos(root):
     moved = root.rename(root.with_name("moved"))
     said = remove(moved / "phone")
