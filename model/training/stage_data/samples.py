@@ -337,7 +337,7 @@ def _unused_warnings(shapes: list[_Shape]) -> list[str]:
     for selection in selections:
         folders = list(map(folder_of, selection.table.urls))
         named.update(folders)
-        used.update(itertools.compress(folders, selection.counts.any(axis=1)))
+        used.update(itertools.compress(folders, selection.counts.sum(axis=1).tolist()))
     if named == used or any(each.table.shards_of_latents() for each in selections):
         return []
     return [f"the run file names {folder}, but this stage takes no sample from it" for folder in sorted(named - used)]

@@ -92,8 +92,9 @@ def fine_tune(
     for folder in photos:
         if not _has_only_photos(folder):
             raise ConfigError(f"--photos {folder}: no folder with photos directly in it")
+    to_export: list[str] = []
     if decision is None and _has_only_photos(dataset):
-        name, to_export, exports, photos = "", [], [], [dataset, *photos]
+        name, exports, photos = "", [], [dataset, *photos]
     else:
         name, to_export = _decision_and_missing(dataset, decision)
         exports = [f"{dataset.rstrip('/')}/shards/{name}"]
