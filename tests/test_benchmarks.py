@@ -17,7 +17,7 @@ from tests.benchmarks.__main__ import programs
 from tests.benchmarks.harness import file_hash, of_command
 from tests.benchmarks.large_datasets.grown_dataset import grow
 from tests.large_models import pull
-from tests.media import Join, Shot, make_film
+from tests.media import Join, Shot, film_frames, make_film
 from tests.media.sounds import SENTENCES, speech, video_with
 from tests.references import ROOT
 
@@ -93,6 +93,7 @@ SMOKE_RUNS = {
     "healthy_cluster VIDEOS --repeats 1": "tiny.mp4",
     "shares --seconds 1": "alone again:",
     "single_shots VIDEOS work": "| split | 1 |",
+    "subject_motion DAVIS work --part tuning": "rank correlation",
     "speed VIDEOS": "--preset clean",
     "stored_bytes DATASET work --clips 1": "| compact |",
     "stock_marks VIDEOS VIDEOS work": "0 of 1 other videos",
@@ -194,6 +195,14 @@ class Inputs:
         (folder / "wavs").mkdir()
         subprocess.run(["ffmpeg", "-v", "error", "-i", self.path("SPEECH/a.mp4"), folder / "wavs/a.wav"], check=True)
         (folder / "metadata.csv").write_text(f"a|{' '.join(SENTENCES)}\n")
+
+    def davis(self, folder: Path) -> None:
+        frames = film_frames("carphone_pristine.mp4", 30)
+        mask = cv2.circle(np.zeros(frames[0].shape[:2], np.uint8), (88, 72), 40, 255, cv2.FILLED)
+        for kind, images in (("JPEGImages", frames), ("Annotations", [mask] * len(frames))):
+            (folder / kind / "480p/man").mkdir(parents=True)
+            for number, image in enumerate(images):
+                cv2.imwrite(str(folder / kind / f"480p/man/{number:05}.png"), image)
 
     def middlebury(self, folder: Path) -> None:
         """A texture that moves two pixels to the right."""

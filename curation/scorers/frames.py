@@ -15,6 +15,7 @@ from curation.cuts.cut import Cut
 from curation.errors import CannotScore
 from curation.scorers.flaws.in_time import TimeFlaws, time_flaws
 from curation.scorers.overlays.bars import Box, Luma, inside_bars
+from curation.scorers.scene import Scene
 from curation.scoring.scorer import ClipInput
 from curation.video.clip_frames import decoded_luma
 from curation.video.luma import Timing
@@ -123,6 +124,23 @@ class ClipFrames(Mapping[str, Any]):
         part = replace(self, sampled=self.sampled[is_inside], run=self.run[first:stop], timing=timing, lines=None)
         part.run_start, part.picture = self.run_start + first, self.picture
         return part
+
+    def scene(self, row: Mapping[str, Any]) -> Scene:
+        """Return the frames in the clean rectangle and range of this row. Scorers share it, and what it derives."""
+        box = clean_box(row, *self.sampled.shape[1:])
+        if box is None or box.area < 0.5 * self.picture.area:  # a scrap between titles says little about the clip
+            box = self.picture
+        key = box, clean_range(row)
+        if key not in self._scenes:
+            inside = self.in_clean_range(row)
+            in_run = Box(*(edge * self.run.shape[1] // self.sampled.shape[1] for edge in box))
+            times_s = inside.run_edges_s[:-1]
+            self._scenes[key] = Scene(box.of(inside.sampled), in_run.of(inside.run), times_s, row["rate_fps"])
+        return self._scenes[key]
+
+    @cached_property
+    def _scenes(self) -> dict[object, Scene]:
+        return {}
 
     def decode(self, numbers: NDArray[np.int64]) -> Luma:
         """Decode the frames with these numbers at the size of `sampled`. Raises CannotDecode."""

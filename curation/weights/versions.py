@@ -10,6 +10,7 @@ HASH_DIGITS = 8
 
 _STILL_VALID = {
     "camera_network": "camera_network+0194e005",
+    "camera_network+418cfa2c": "camera_network@2+418cfa2c",
     "continuity@2": "continuity@6",
     "continuity@3": "continuity@6",
     "continuity@4": "continuity@6",
@@ -22,7 +23,8 @@ _STILL_VALID = {
     "crop_area@8+979224b2+ada48d64": "crop_area@11+979224b2+ada48d64",
     "crop_area@9+979224b2+ada48d64": "crop_area@11+979224b2+ada48d64",
     "crop_area@10+979224b2+ada48d64": "crop_area@11+979224b2+ada48d64",
-    "shared_jitter": "shared_jitter@2",
+    "shared_jitter": "camera_path",
+    "shared_jitter@2": "camera_path",
 }
 """Versions that a release stored, and today's that they count as, since each value has the same meaning.
 Measuring them again would change verdicts unasked."""

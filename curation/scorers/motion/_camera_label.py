@@ -1,34 +1,34 @@
 """The `camera` label: a small network on a summary of a clip's tracked motion, trained by learning/train.py."""
 
-import itertools
 from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
-from curation.scorers.motion._camera_tracks import SHORT_SIDE_PX, Step, step_between
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import check_frames, grey_frames
+from curation.scorers.motion.path import CameraPath, Step, camera_path
 from curation.weights import perceptron
 
-NAME = "camera_network"
+NAME = "camera_network@2"
+SHORT_SIDE_PX = 128
+"""Of the frames at 2 fps on which the network is trained."""
 WEIGHTS = Path(__file__).with_name("camera.npz")
 
 _TINY = 0.005  # of the short side: smaller displacements are noise
 _SPEEDS = np.array([0.003, 0.01, 0.04])  # short sides per second, above which the time is counted
 
 
-def tracked_label(frames: np.ndarray, times_s: np.ndarray) -> str:
-    """One of `LABELS` for frames at about 2 fps. Takes and raises what `CoarseMotion.score` does."""
-    return label_and_confidence(frames, times_s)[0]
+def path_at_2_fps(frames: np.ndarray, times_s: np.ndarray) -> CameraPath:
+    """Estimate the path without the frames between these. Takes and raises what `CoarseMotion.score` does."""
+    check_frames(frames, times_s)
+    return camera_path(np.stack(grey_frames(frames, SHORT_SIDE_PX)), times_s)
 
 
-def label_and_confidence(frames: np.ndarray, times_s: np.ndarray) -> tuple[str, float]:
-    """`tracked_label`, and the probability that the network gives it."""
-    gaps_s = check_frames(frames, times_s)
-    steps = [step_between(*pair) for pair in itertools.pairwise(grey_frames(frames, SHORT_SIDE_PX))]
-    logits = perceptron.logits(features(steps, gaps_s), perceptron.load(WEIGHTS))
+def label_and_confidence(path: CameraPath) -> tuple[str, float]:
+    """Return one of `LABELS`, and the probability that the network gives it."""
+    logits = perceptron.logits(features(*path.half_seconds()), perceptron.load(WEIGHTS))
     return LABELS[int(logits.argmax())], round(float(1 / np.exp(logits - logits.max()).sum()), 2)
 
 

@@ -1,7 +1,7 @@
-"""How much moves in a clip, from Farneback flow over 0.5 s (the paper's appendix C), and how the camera moves."""
+"""How much moves in a clip, by Farneback flow over 0.5 s (the paper's appendix C), and how camera and subject move."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Self
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -56,18 +56,27 @@ class Motion(Revised):
             beside=(*_FIT, _CONFIDENCE),
             words=Words("camera motion"),
         ),
+        Column(
+            "motion.subject",
+            "number",
+            FLOW_UNIT,
+            "speed of what moves against the background",
+            "high",
+            words=Words(
+                "subject motion",
+                "too little action",
+                "too much action",
+                about="how fast the subject moves; 0 is a still scene, also if the camera moves",
+            ),
+        ),
     )
-
-    def first_version(self) -> Self:
-        first = super().first_version()
-        first.needs_luma = False
-        return first
 
     def _first_model(self, column: Column) -> str:
         from curation.scorers.motion._camera_label import NAME, WEIGHTS
         from curation.scorers.motion.coarse_flow import CoarseMotion
 
-        return with_hashes(NAME, WEIGHTS) if column.name == "camera" else CoarseMotion.name
+        models = {"camera": with_hashes(NAME, WEIGHTS), "motion.subject": "camera_path"}
+        return models.get(column.name, CoarseMotion.name)
 
     def setup(self, context: Context) -> None:
         from curation.scorers.motion.coarse_flow import CoarseMotion
@@ -75,18 +84,23 @@ class Motion(Revised):
         self._motion = CoarseMotion()
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        from curation.scorers.motion._camera_label import label_and_confidence
-
-        return [
-            motion_values(self._measure(clip))
-            | dict(zip(("camera", _CONFIDENCE.name), label_and_confidence(clip.frames, clip.times), strict=True))
-            for clip in clips
-        ]
+        return [motion_values(self._measure(clip)) | _path_values(clip) for clip in clips]
 
     def _measure(self, clip: ClipInput) -> dict[str, float]:
         from curation.scorers.motion._chained_flow import chained_motion
 
         return self._motion.measure(clip.frames, clip.times) if self.revision == 1 else chained_motion(clip)
+
+
+def _path_values(clip: ClipInput) -> dict[str, Any]:
+    """Return the columns that follow from the camera's path."""
+    from curation.scorers.frames import frames_of
+    from curation.scorers.motion._camera_label import label_and_confidence, path_at_2_fps
+
+    # A program that builds the input itself may give only the frames at 2 fps.
+    path = frames_of(clip).scene(clip.row).camera_path if clip.luma else path_at_2_fps(clip.frames, clip.times)
+    label, confidence = label_and_confidence(path)
+    return {"camera": label, _CONFIDENCE.name: confidence, "motion_subject": round(path.subject_speed(), 3)}
 
 
 def motion_values(measured: Mapping[str, float]) -> dict[str, Any]:

@@ -1,11 +1,8 @@
 """Quality measures that need no model. Frames are (N, H, W) full-range luma.
 
-`sharpness`, `exposure`, `graphics` and `slideshow` take the 2 fps frames of about 512x288 pixels; `shake`
-takes every frame, tiny. The constants were chosen on the tuning part of tests/benchmarks/clean_clips/clean.py.
+`sharpness`, `exposure`, `graphics` and `slideshow` take the 2 fps frames of about 512x288 pixels.
+The constants were chosen on the tuning part of tests/benchmarks/clean_clips/clean.py.
 """
-
-import itertools
-import math
 
 import cv2
 import numpy as np
@@ -16,13 +13,9 @@ from curation.scorers.overlays.bars import Luma, evenly
 
 _FRAMES = 5
 _MOST_ENLARGED = 1.7  # at 2, crisp renderings of 128 px count as blurred; at 1.5, a blurred test video of 144p does not
-_SHAKE_S = 6.0  # from the middle of a clip
 _STILL_AGREEMENT = 0.5  # in a still image, most corners move together
 _STILL_LEVELS, _NEW_SLIDE_LEVELS = 3, 30  # over `_SLOW_GAP`, tuning stills changed by under 2 levels, or by over 45
 _SLOW_GAP = 6  # frames at 2 fps
-_STEADY = 0.3  # percent of the frame; less is not examined further
-_FAST_PAN = 50.0  # percent of the frame in a second; the shaky tuning clips above the limit of `clean` have up to 41
-_PAN_S = 0.4  # over which a pan keeps its direction, and shake does not
 
 
 def sharpness(frames: Luma, own_scale: float = 1.0) -> float:
@@ -78,49 +71,6 @@ def slideshow(frames: Luma) -> float:
         return not _STILL_LEVELS <= change(min(start, len(frames) - 1 - longer), longer) < _NEW_SLIDE_LEVELS
 
     return float(np.mean([is_still(start) for start in starts]))
-
-
-def shake(frames: Luma, rate_fps: float) -> float:
-    """Median distance of the camera from its smoothed path, in percent of the frame. Frames must not repeat.
-
-    A camera that follows fast action is never even, so in a fast pan the distance counts relative to its speed.
-    """
-    step = max(1, round(rate_fps / 15))
-    count = round(_SHAKE_S * rate_fps)
-    first = max(0, (len(frames) - count) // 2)
-    frames, fps = frames[first : first + count : step], rate_fps / step
-    shifts = _shifts(frames)
-    whole = float(np.median(np.linalg.norm(_jitter(shifts, fps), axis=1)))
-    if whole < _STEADY:
-        return whole
-    # A dancer before a plain wall looks like shake. But only the camera moves opposite sides of the frame together.
-    shared = 0.0
-    for axis, scale in ((2, (1 / 3, 1)), (1, (1, 1 / 3))):
-        one, other = (_jitter(_shifts(side), fps) * scale for side in np.array_split(frames, 3, axis)[::2])
-        shared = max(shared, float(np.median((one * other).sum(axis=1))))
-    pan = cv2.GaussianBlur(shifts, (1, 0), sigmaX=1, sigmaY=_PAN_S * fps)
-    pan_speed = fps * float(np.median(np.linalg.norm(pan, axis=1)))
-    return max(_STEADY, min(whole, math.sqrt(shared)) / max(1, pan_speed / _FAST_PAN))
-
-
-def _shifts(frames: Luma) -> NDArray[np.float64]:
-    """Return the (N - 1, 2) moves of the image from frame to frame, in percent of its width and height."""
-    window = cv2.createHanningWindow((64, 64), cv2.CV_32F)
-    squares = [cv2.resize(frame, (64, 64)).astype(np.float32) for frame in frames]
-    found = [cv2.phaseCorrelate(a, b) for a, b in itertools.pairwise((s - s.mean()) * window for s in squares)]
-    sure = np.flatnonzero([response > 0.25 for _, response in found])
-    if len(sure) < 5:
-        return np.zeros((max(1, len(found)), 2))
-    shifts = np.array([shift for shift, _ in found])[sure]
-    speed = np.column_stack([np.interp(np.arange(len(found)), sure, axis) for axis in shifts.T])
-    return speed / 64 * 100
-
-
-def _jitter(shifts: NDArray[np.float64], fps: float) -> NDArray[np.float64]:
-    """Return the offsets of the image from its smoothed path."""
-    jitter = (shifts - cv2.GaussianBlur(shifts, (1, 0), sigmaX=1, sigmaY=0.15 * fps)).cumsum(axis=0)
-    jitter -= cv2.GaussianBlur(jitter, (1, 0), sigmaX=1, sigmaY=0.15 * fps)
-    return np.asarray(jitter)
 
 
 def _histogram(image: Luma, mask: Luma | None = None) -> NDArray[np.float32]:

@@ -9,7 +9,7 @@ from curation.scorers.base import Revised
 from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SOURCE, ClipInput
 
-_MODELS = {"split_screen": "exact_seam", "shake": "shared_jitter@2"}
+_MODELS = {"split_screen": "exact_seam", "shake": "camera_path"}
 _MODELS |= dict.fromkeys(("repeated_frames", "stutter", "true_fps"), "regular_repeats")
 
 
@@ -99,33 +99,26 @@ class Quality(Revised):
         return [self._score(clip) for clip in clips]
 
     def _score(self, clip: ClipInput) -> Any:
-        from curation.scorers.frames import clean_box, frames_of
-        from curation.scorers.overlays.bars import Box, split_screen
+        from curation.scorers.frames import frames_of
+        from curation.scorers.overlays.bars import split_screen
         from curation.scorers.quality import _measures as quality
         from curation.video import repeats
         from curation.video.luma import MAX_RUN_FRAMES
 
         seen = frames_of(clip)
-        picture, box = seen.picture, clean_box(clip.row, *seen.sampled.shape[1:])
-        if box is None or box.area < 0.5 * picture.area:  # a scrap between titles says little about the clip
-            box = picture
-        inside = seen.in_clean_range(clip.row)
-        frames = box.of(inside.sampled)
+        scene = seen.scene(clip.row)
+        frames = scene.sampled
         measures = (quality.exposure, quality.graphics, split_screen)
         values = {measure.__name__: round(measure(frames), 4) for measure in measures}
         own_scale = math.sqrt(clip.row["width"] * clip.row["height"] / seen.sampled[0].size)
         values["sharpness"] = round(quality.sharpness(frames, own_scale if self.revision == 2 else 1), 4)
-        if min(len(frames), len(inside.run)) < 2:
+        if min(len(frames), len(scene.run)) < 2:
             missing = CannotScore("too_short", "motion shows between two frames")
             return {column.name: values.get(column.name, missing) for column in self.columns}
-        run = Box(*(edge * seen.run.shape[1] // seen.sampled.shape[1] for edge in box)).of(inside.run)
-        rate_fps = clip.row["rate_fps"]
-        changes = repeats.frame_changes(run)
-        repeated = repeats.find_repeats(changes, rate_fps)
+        rate_fps, changes, repeated = scene.rate_fps, scene.changes, scene.repeated
         fraction = float(repeated.mean())
         is_whole_clip = len(seen.run) < MAX_RUN_FRAMES
         fps = repeats.true_fps(changes, rate_fps) if fraction and is_whole_clip else rate_fps
-        shake = quality.shake(run[~repeated], rate_fps * (1 - fraction))
-        values |= {"slideshow": quality.slideshow(frames), "shake": round(shake, 3)}
+        values |= {"slideshow": quality.slideshow(frames), "shake": round(scene.camera_path.shake(), 3)}
         stutter = repeats.stutter(changes if fps == rate_fps else changes[~repeated])
         return values | {"repeated_frames": fraction, "stutter": round(stutter, 4), "true_fps": fps}

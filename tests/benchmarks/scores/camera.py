@@ -16,21 +16,27 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.scorers.motion._camera_label import NAME, tracked_label
-from curation.scorers.motion._camera_tracks import SHORT_SIDE_PX
+from curation.scorers.frames import part_of
+from curation.scorers.motion._camera_label import NAME, SHORT_SIDE_PX, label_and_confidence
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import CoarseMotion
+from curation.scorers.overlays.bars import inside_bars
+from curation.scorers.scene import Scene
 from curation.video.frames import FilmFrames
+from curation.video.luma import ClipLuma, collecting
 from curation.video.probe import probe
 from curation.weights.training_videos import LISTS
 from tests.benchmarks.clean_clips.clean_labels import find_videos
 from tests.benchmarks.harness import new_parser, timed
 
-MODELS = {NAME: tracked_label, CoarseMotion.name: lambda frames, times: CoarseMotion().score(frames, times).camera}
+MODELS = {
+    NAME: lambda scene, *_: label_and_confidence(scene.camera_path)[0],
+    CoarseMotion.name: lambda _, frames, times: CoarseMotion().score(frames, times).camera,
+}
 
 
-def clips(folder: Path, part: str) -> Iterator[tuple[np.ndarray, np.ndarray, list[str]]]:
-    """Frames at 2 fps, their times and the labels of each clip."""
+def clips(folder: Path, part: str) -> Iterator[tuple[Scene, np.ndarray, np.ndarray, list[str]]]:
+    """Each clip's scene inside its bars, its frames at 2 fps, their times and its labels."""
     tuning_clips = {video["sha256"]: video["clips"] for video in json.loads(LISTS["camera"].read_text())}
     for path, video in find_videos(folder, part).items():
         info = probe(Path(path))
@@ -42,8 +48,14 @@ def clips(folder: Path, part: str) -> Iterator[tuple[np.ndarray, np.ndarray, lis
         ]
         for first, end, labels in spans or tuning_clips.get(video["sha256"], ()):
             if labels:
-                pts, small = frames.small(frames.grid(2.0, int(info.pts[first]), int(info.pts[end - 1]) + 1))
-                yield small, pts * float(info.time_base), labels
+                grid = frames.grid(2.0, int(info.pts[first]), int(info.pts[end - 1]) + 1)
+                luma = ClipLuma(info, np.arange(first, end), grid)
+                with collecting(frames, [luma]):
+                    frames.prefetch(grid, np.zeros(0, np.int64), SHORT_SIDE_PX, loop_filter=True)
+                (pts, small), (sampled, run) = frames.small(grid), luma.frames()
+                run = part_of(run, inside_bars(sampled, None), sampled.shape[1:])
+                scene = Scene(sampled, run, info.times_s[first:][: len(run)], float(info.nominal_rate))
+                yield scene, small, pts * float(info.time_base), labels
 
 
 def main() -> None:
@@ -55,8 +67,8 @@ def main() -> None:
     for name, model in MODELS.items():
         right: dict[str, list[bool]] = defaultdict(list)
         with timed() as cost:
-            for frames, times, labels in labelled:
-                found = model(frames, times)
+            for scene, frames, times, labels in labelled:
+                found = model(scene, frames, times)
                 right["either label"].append(found in labels)
                 for group in ("first label", labels[0], "one label" if len(labels) == 1 else "borderline"):
                     right[group].append(found == labels[0])

@@ -168,4 +168,4 @@ def test_continuity_shows_a_cut_that_the_detector_left(
     (clip,) = segment.clips
     assert re.fullmatch(r"paper|cascade@\d+(\+[0-9a-f]{8}){2}", report.row["detector"])
     assert (clip.row["continuity"] >= 0.85) == one_shot
-    assert clip.row["camera_model"].startswith("camera_network+")
+    assert clip.row["camera_model"].startswith("camera_network@2+")

@@ -3,6 +3,9 @@
 import cv2
 import numpy as np
 
+from curation.scorers.motion._camera_label import label_and_confidence, path_at_2_fps
+from curation.scorers.motion.path import CameraPath, camera_path
+
 
 def camera_move(
     picture: np.ndarray, transforms: list[np.ndarray], crop: float = 0.25, noise: float = 1.0
@@ -25,3 +28,12 @@ def shifts(offsets: list[tuple[float, float]]) -> list[np.ndarray]:
 
 def times(count: int, gap_s: float = 0.5) -> np.ndarray:
     return np.arange(count) * gap_s
+
+
+def path_of(frames: np.ndarray, rate_fps: float) -> CameraPath:
+    return camera_path(frames, times(len(frames), 1 / rate_fps))
+
+
+def tracked_label(frames: np.ndarray, times_s: np.ndarray) -> str:
+    """The `camera` label from frames at 2 fps alone."""
+    return label_and_confidence(path_at_2_fps(frames, times_s))[0]

@@ -5,10 +5,9 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.scorers.motion._camera_label import tracked_label
 from curation.scorers.motion.camera import LABELS, STATIC_BELOW, camera_label, fit_global_motion
 from curation.scorers.motion.coarse_flow import CoarseMotion, MotionScore
-from tests.curation.scorers.camera_moves import camera_move, shifts, times
+from tests.curation.scorers.camera_moves import camera_move, shifts, times, tracked_label
 from tests.media import film_frames
 
 FILMS = ("bikes.mp4", "bigbuckbunny.mp4")

@@ -12,6 +12,7 @@ from curation.scorers.overlays.bars import split_screen
 from curation.scorers.quality import _measures as quality
 from curation.scorers.quality.scorer import Quality
 from curation.weights.versions import full_version
+from tests.curation.scorers.camera_moves import path_of
 from tests.media.packaged import rgb
 
 pytestmark = pytest.mark.quick
@@ -95,7 +96,7 @@ def test_jitter_is_shake_and_a_pan_is_not(shot: tuple[str, int]) -> None:
     frames = luma(*shot, 1, (128, 72))
     jitter = np.random.default_rng(0).normal(size=(len(frames), 2))
     paths = [0 * jitter, 0.5 * jitter, 2 * jitter, np.outer(range(len(frames)), (0.7, 0))]
-    steady, slight, strong, pan = (quality.shake(np.stack(list(map(warped, frames, *path.T))), 25) for path in paths)
+    steady, slight, strong, pan = (path_of(np.stack(list(map(warped, frames, *path.T))), 25).shake() for path in paths)
     assert max(steady, pan) < slight < strong
     assert passes("shake", pan)
     assert not passes("shake", strong)
@@ -106,12 +107,13 @@ def test_a_fast_pan_may_be_less_even_than_a_camera_at_rest(pan_px: int, is_kept:
     scene = cv2.GaussianBlur(np.random.default_rng(0).integers(0, 256, (72, 600), np.uint8), (0, 0), 1)
     lefts = np.rint(10 + pan_px * np.arange(90) + 2.6 * np.sin(0.7 * np.arange(90))).astype(int)
     frames = np.stack([scene[:, left : left + 128] for left in lefts])
-    assert passes("shake", quality.shake(frames, 20)) == is_kept
+    assert passes("shake", path_of(frames, 20).shake()) == is_kept
 
 
-def test_the_shake_that_0_9_stored_is_not_outdated() -> None:
+@pytest.mark.parametrize("stored", ["shared_jitter", "shared_jitter@2"])
+def test_the_shake_that_a_release_stored_is_not_outdated(stored: str) -> None:
     (column,) = (each for each in Quality.columns if each.name == "shake")
-    assert full_version("shared_jitter") == Quality().model(column)
+    assert full_version(stored) == Quality().model(column)
 
 
 def test_a_dancer_before_a_fixed_camera_is_no_shake() -> None:
@@ -120,7 +122,7 @@ def test_a_dancer_before_a_fixed_camera_is_no_shake() -> None:
     for k, frame in enumerate(frames):  # each arm swings its own way
         frame[24:, :70] = warped(dancer, 4 * np.sin(0.7 * k), 0)[24:, :70]
         frame[24:, 70:] = warped(dancer, 0, 3 * np.sin(0.4 * k))[24:, 70:]
-    assert passes("shake", quality.shake(frames, 25))
+    assert passes("shake", path_of(frames, 25).shake())
 
 
 def test_a_slightly_tilted_pole_is_no_split_screen() -> None:

@@ -11,6 +11,7 @@ from curation.scorers.damage import _measures as damage
 from curation.scorers.overlays import agencies
 from curation.scorers.quality import _measures as quality
 from curation.video import luma as _luma
+from tests.curation.scorers.camera_moves import path_of
 from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 
 pytestmark = pytest.mark.quick
@@ -50,8 +51,8 @@ def test_the_frames_that_shake_skips_hide_no_vibration_up_to_ten_hertz(rate_fps:
     still = luma(*SHOTS[1], 50, (128, 72))[0]
     offsets = 2 * np.cos(2 * np.pi * 10 * np.arange(2 * rate_fps) / rate_fps + 0.3)
     frames = np.stack([warped(still, 0, offset) for offset in offsets])
-    of_all = np.median(np.linalg.norm(quality._jitter(quality._shifts(frames), rate_fps), axis=1))
-    assert quality.shake(frames, rate_fps) == pytest.approx(of_all, rel=0.3)
+    exact = np.median(np.abs(offsets)) / len(still) * 100
+    assert path_of(frames, rate_fps).shake() == pytest.approx(exact, rel=0.3)
 
 
 @pytest.mark.parametrize("shift", range(agencies._SHIFTS))

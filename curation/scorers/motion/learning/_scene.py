@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import cv2
 import numpy as np
 
-from curation.scorers.motion._camera_tracks import SHORT_SIDE_PX
+from curation.scorers.motion._camera_label import SHORT_SIDE_PX
 from curation.scorers.motion.learning._moves import Move
 
 Shot = np.ndarray

@@ -17,12 +17,12 @@ from pathlib import Path
 import numpy as np
 
 from curation.errors import CannotDecode
-from curation.scorers.motion._camera_label import WEIGHTS, features
-from curation.scorers.motion._camera_tracks import SHORT_SIDE_PX, Step, step_between
+from curation.scorers.motion._camera_label import SHORT_SIDE_PX, WEIGHTS, features, path_at_2_fps
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import grey_frames
 from curation.scorers.motion.learning._moves import random_move
 from curation.scorers.motion.learning._scene import Scene, Shot
+from curation.scorers.motion.path import Step
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.weights import perceptron
@@ -90,7 +90,7 @@ def shots_of(frames: np.ndarray) -> list[Shot]:
     """All the grey frames if their camera is fixed, so that real subjects move in them; else the middle one."""
     if frames[len(frames) // 2].std() < _MIN_CONTRAST:
         return []
-    steps = (step_between(*pair) for pair in itertools.pairwise(grey_frames(frames, SHORT_SIDE_PX)))
+    steps = map(_step, itertools.pairwise(frames))
     fixed = [step.votes[2] >= _FIXED_VOTES and np.abs(step.camera).max() < _FIXED_STEP for step in steps]
     if fixed and np.mean(fixed) >= _FIXED_FRACTION:
         return [frames]
@@ -100,7 +100,7 @@ def shots_of(frames: np.ndarray) -> list[Shot]:
 def composed(shots: Sequence[Shot], rng: np.random.Generator) -> Example:
     """What the tracker measures of a random move over a random scene, and the move's label."""
     move = random_move(rng)
-    steps = [step_between(*pair) for pair in Scene(shots, rng).pairs(move)]
+    steps = [_step(pair) for pair in Scene(shots, rng).pairs(move)]
     return steps, np.full(len(steps), 1 / _FPS), move.label
 
 
@@ -135,8 +135,12 @@ def _labelled_clips(path: Path, clips: list[tuple[int, int, list[str]]]) -> Iter
     for first, end, labels in clips:
         if labels:
             pts, small = frames.small(frames.grid(_FPS, int(info.pts[first]), int(info.pts[end - 1]) + 1))
-            steps = [step_between(*pair) for pair in itertools.pairwise(grey_frames(small, SHORT_SIDE_PX))]
-            yield steps, np.diff(pts) * float(info.time_base), labels[0]
+            yield *path_at_2_fps(small, pts * float(info.time_base)).half_seconds(), labels[0]
+
+
+def _step(pair: tuple[np.ndarray, np.ndarray]) -> Step:
+    (step,), _ = path_at_2_fps(np.stack(pair), np.arange(2) / _FPS).half_seconds()
+    return step
 
 
 def _read(path: Path) -> np.ndarray:
