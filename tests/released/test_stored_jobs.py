@@ -115,3 +115,18 @@ def test_a_rule_of_the_user_on_a_newer_score_is_refused_with_the_way_out(place: 
     said = run("curate", place / "edited.yaml", "--set", "decision.rules.overlay_left.max=0.5", exit_code=2)
     assert "rules.overlay_left" in said
     assert f"clipmill score {place / 'edited'}" in said
+
+
+@pytest.mark.parametrize("release", ["a3424b7"])
+def test_a_dataset_without_the_subjects_motion_merges_and_gains_it_and_keeps_its_other_scores(place: Path) -> None:
+    out, kept = place / "dataset", ["clip_id", "camera", "camera_model", "shake", "shake_model", "continuity"]
+    before = Dataset(out).clips().sort_by("clip_id")
+    assert before["motion_subject"].null_count == len(before)
+    shutil.copy(media.film("carphone_pristine.mp4"), place / "new.mp4")
+    run("curate", place / "new.mp4", "-o", place / "new", "--set", "scores.text=off")
+    run("merge", out, place / "new", "-o", place / "merged")
+    assert Dataset(place / "merged").clips()["motion_subject"].null_count == len(before)
+    run("score", out)
+    after = Dataset(out).clips().sort_by("clip_id")
+    assert after["motion_subject"].null_count == 0
+    assert after.select(kept) == before.select(kept)

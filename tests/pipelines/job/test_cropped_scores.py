@@ -148,7 +148,7 @@ def test_stale_scores_are_reported_and_only_they_are_scored_again(videos, out):
     assert plain == before[1]
     changed = {name for name in bars if bars[name] != before[0][name]}
     assert "motion_coarse" in changed
-    assert all(name.startswith(("motion_coarse", "camera", "flow_")) for name in changed)
+    assert all(name.startswith(("motion_", "camera", "flow_")) for name in changed)
     assert not warnings_of(out, "cropped")
     assert warnings_of(out, "default")
     clipmill.score(out)

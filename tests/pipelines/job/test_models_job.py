@@ -29,7 +29,17 @@ from tests.pipelines.job.in_process import in_process
 
 pytestmark = pytest.mark.timeout(900)  # wall seconds on a busy machine
 
-MEASURED = {"motion.coarse", "camera", "black", "frozen", "picture_area", "text_area", "watermark", "near_duplicate"}
+MEASURED = {
+    "motion.coarse",
+    "motion.subject",
+    "camera",
+    "black",
+    "frozen",
+    "picture_area",
+    "text_area",
+    "watermark",
+    "near_duplicate",
+}
 MEASURED |= {"scan", "crop_area", "overlay_area", "text_area.cropped", "sharpness", "exposure", "graphics"}
 MEASURED |= {"split_screen", "slideshow", "shake", "repeated_frames", "stutter", "true_fps", "continuity"}
 MEASURED |= {"frame_drift", "fine_detail", "real_scale", "block_damage", "blended_frames", "flat_color"}
