@@ -121,7 +121,9 @@ class Job:
         if self._encoder is None:
             coarsest = coarsest_qp_of(self.info)
             quantizers = Quantizers(_FINEST_QP, coarsest, _PSNR_DB) if coarsest else None
-            self._encoder = PieceEncoder(self.info, self.codec, splice=self.layout.copied > 0, quantizers=quantizers)
+            splice = self.layout.copied > 0
+            sps_id = self._free_id() if splice and self.codec == "h264" else OUR_SPS_ID
+            self._encoder = PieceEncoder(self.info, self.codec, splice=splice, quantizers=quantizers, sps_id=sps_id)
             self._display_matrix = self._display_matrix or _display_matrix(frame)
         if self.given is None or self.given[number]:
             frame.pts = int(self.info.pts[number])
@@ -269,10 +271,13 @@ class Job:
         self._sets_in_band(samples, film_sets, size, after_splice=bool(pieces[0]))
         return None, "hev1"
 
+    def _free_id(self) -> int:
+        """Return the highest ID that the film's H.264 parameter sets do not use, if there is one."""
+        used = _h264_ids(bitstream.parameter_sets("h264", self.stream.codec_context.extradata))
+        return max(set(range(OUR_SPS_ID + 1)) - used, default=OUR_SPS_ID)
+
     def _both_sets(self, film: list[bytes], ours: list[bytes], size: int | None) -> tuple[bytes, str]:
-        ids = {bitstream.sps_id(nal) for nal in film if bitstream.nal_type("h264", nal) == bitstream.H264_SPS}
-        ids |= {bitstream.pps_id(nal) for nal in film if bitstream.nal_type("h264", nal) == bitstream.H264_PPS}
-        if OUR_SPS_ID in ids or not film:
+        if self._free_id() in _h264_ids(film) or not film:
             raise ClipError("cannot_splice", f"{self.info.path}: it leaves no parameter set ID for re-encoded frames")
         if any(bitstream.may_be_lossless(nal) for nal in film if bitstream.nal_type("h264", nal) == bitstream.H264_SPS):
             # FFmpeg decodes what follows ours otherwise than alone, without an error.
@@ -293,6 +298,11 @@ class Job:
             if not all(any(bitstream.nal_type("hevc", nal) == kind for nal in nals) for kind in types):
                 nals = [*film, *(nal for nal in nals if bitstream.nal_type("hevc", nal) not in types)]
             sample.packet = _packet(bitstream.join(nals, size))
+
+
+def _h264_ids(sets: list[bytes]) -> set[int]:
+    ids = {bitstream.sps_id(nal) for nal in sets if bitstream.nal_type("h264", nal) == bitstream.H264_SPS}
+    return ids | {bitstream.pps_id(nal) for nal in sets if bitstream.nal_type("h264", nal) == bitstream.H264_PPS}
 
 
 def _ends_segment(info: VideoInfo, number: int) -> bool:

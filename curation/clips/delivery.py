@@ -4,6 +4,7 @@
     mp4 = render(stored_mp4, delivery)               # curation.clips.render
 
 The steps, in order: the time range (`span`), the rectangle (`box`), repeated frames, then the format's size and rate.
+A clip that is only trimmed, or cropped in its header, keeps its packets.
 Whatever is re-encoded is upright, has square pixels and is tone-mapped.
 """
 
@@ -51,6 +52,9 @@ COLUMNS = (
     *ENCODING_COLUMNS,
 )
 """The columns that `plan_delivery` reads."""
+HEADER_CODECS = ("h264", "hevc")
+_HEADER_LEFT_PX, _HEADER_TOP_PX = 64, 4  # FFmpeg's libraries reduce a left offset until all planes start aligned
+_CUT_CODECS = (*HEADER_CODECS, "vp9")
 _REPEATS = 0.97  # of the stored rate: 24 fps in 25 is below it, 29.97 in 30 is not
 SMALLEST_PX = 16
 _AMPLE_PX = 540  # the short side of half of 1080p
@@ -79,6 +83,13 @@ class Box(NamedTuple):
     def even(self) -> "Box":
         """Without a last odd column and row, which 4:2:0 cannot hold."""
         return Box(self.left, self.top, self.width // 2 * 2, self.height // 2 * 2)
+
+    def for_header(self) -> "Box":
+        """Return the largest box inside this one whose left edge decoders take from a header."""
+        if self.left == 0:
+            return self
+        columns, rows = -self.left % _HEADER_LEFT_PX, -self.top % _HEADER_TOP_PX
+        return Box(self.left + columns, self.top + rows, self.width - columns, self.height - rows)
 
     def middle(self, shape: Size) -> "Box":
         """The largest even box in the middle of this one that has the aspect ratio of `shape`."""
@@ -129,13 +140,16 @@ class OutputFormat:
     even_motion: bool = False
     """Interpolate frames where taking the nearest ones would judder."""
     header_crop: bool = False
-    """Crop the right and the bottom in the H.264 header where that is all to do. The pixels stay in the file."""
+    """Crop in the video's header where that spares encoding it. The pixels stay in the file."""
     audio: Audio = "keep"
     quality: str = "source"
     """Of the clips that are encoded: `source`, `high` or `compact`. It is no reason to encode one."""
+    all_sides: bool = False
+    """Header crops take all four sides, HEVC and trimmed clips. Else only the right and bottom of whole H.264 clips."""
 
 
 AS_STORED = OutputFormat()
+HEADER_CROPS = OutputFormat(header_crop=True, all_sides=True)
 
 
 @dataclass(frozen=True)
@@ -159,6 +173,10 @@ class Delivery:
     source_bits_per_pixel: float | None = None
     distinct_mask: int = 0
     """Bit n is set if the job found that stored frame n is no repeat; 0 if the repeats must be searched for."""
+    is_drawn: bool = False
+    """A person has drawn its crop or an overlay, which may hide something."""
+    is_joined: bool = False
+    """It is made of several stored clips."""
 
     @property
     def coarsest_qp(self) -> int | None:
@@ -194,10 +212,27 @@ class Delivery:
         return not (self.is_cropped or self._changes_more)
 
     @property
+    def may_be_copied(self) -> bool:
+        """Whether a smart cut and a header crop can make it, as far as its row tells."""
+        if self.is_stored or self._needs_encoding or self.is_joined:
+            return False
+        codec, box = self.stored.codec or "h264", self.box
+        if not self.is_cropped:
+            return codec in _CUT_CODECS
+        if self.is_drawn or not self.format.header_crop:
+            return False
+        if self.format.all_sides:
+            return codec in HEADER_CODECS and box == box.for_header()
+        return codec == "h264" and (box.left, box.top) == (0, 0) and not self.span
+
+    @property
     def _changes_more(self) -> bool:
-        other_frames = self.distinct or self.span or self.pieces
+        return bool(self.span) or self._needs_encoding
+
+    @property
+    def _needs_encoding(self) -> bool:
         other_pixels = self.is_converted or self.stored.tone_mapping in TONE_MAPPED
-        return bool(other_frames or other_pixels or self.format.audio != "keep")
+        return bool(self.distinct or self.pieces or other_pixels or self.format.audio != "keep")
 
     @property
     def shown(self) -> Box:
@@ -267,7 +302,8 @@ class Delivery:
             return {}
         width, height = self.size
         timing = {"frames": self.frames, "rate_fps": self.rate_fps, "duration_s": self.duration_s}
-        return {"width": width, "height": height, **timing, "codec": "h264", "copied_s": 0.0}
+        codec = self.stored.codec if self.may_be_copied else None
+        return {"width": width, "height": height, **timing, "codec": codec or "h264", "copied_s": 0.0}
 
     def words(self) -> str:
         """The repairs, for a person; empty if there are none."""
@@ -293,9 +329,17 @@ def plan_delivery(
         masks: the decision also says `overlays: mask`.
     """
     delivery = _with_repairs(row, crop_limit, format, masks=masks)
-    has_jobs_repeats = delivery.distinct and not correction_of(row)
+    correction = correction_of(row)
+    has_jobs_repeats = delivery.distinct and not correction
     mask = int(row.get(DISTINCT_FRAMES) or "0", 16) if has_jobs_repeats else 0
-    return replace(delivery, source_bits_per_pixel=row.get(SOURCE_BITS), distinct_mask=mask)
+    has_mark = bool(correction) and any(box["probability"] == 1 for box in row.get(OVERLAY_BOXES) or ())
+    return replace(
+        delivery,
+        source_bits_per_pixel=row.get(SOURCE_BITS),
+        distinct_mask=mask,
+        is_drawn=has_mark or row.get(MANUAL_CROP[0]) is not None,
+        is_joined=correction is not None and len(correction.parts) > 1,
+    )
 
 
 def _with_repairs(row: Mapping[str, Any], crop_limit: float | None, format: OutputFormat, *, masks: bool) -> Delivery:

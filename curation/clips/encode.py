@@ -33,7 +33,7 @@ from curation.video.planes import stored_planes
 from curation.video.probe import VideoInfo
 
 # H.264 parameter sets of re-encoded frames carry this id, so that both sets of a smart clip can be active in turn
-# without one replacing the other. Encoders in use count from 0.
+# without one replacing the other. Encoders in use count from 0. A clip that is cut again gets the next lower one.
 OUR_SPS_ID = 31
 
 # B-frames are what ultrafast lacks most for its bytes. The option `crf` takes precedence over `qp`.
@@ -95,6 +95,7 @@ class PieceEncoder:
         splice: the piece stands beside copied packets, so it keeps to the profile and reordering of the film.
         x264_options: replace those of `X264_OPTIONS`.
         quantizers: one of these is chosen for the first frame, and replaces the fixed quality.
+        sps_id: of the parameter sets of a splice in H.264.
     """
 
     def __init__(
@@ -105,8 +106,9 @@ class PieceEncoder:
         splice: bool,
         x264_options: Mapping[str, str] | None = None,
         quantizers: Quantizers | None = None,
+        sps_id: int = OUR_SPS_ID,
     ) -> None:
-        self._quantizers = quantizers
+        self._quantizers, self._sps_id = quantizers, sps_id
         self._x264_options = X264_OPTIONS | dict(x264_options or {})
         self.info = info
         self.codec = codec
@@ -199,10 +201,12 @@ class PieceEncoder:
         qp = self._chosen_qp(frame)
         coarser = 0 if qp is None else max(0, qp - _QP_OF_CRF)
         if self.codec == "h264":
-            params = f"{X264_PARAMS}:open-gop=0:scenecut=0:threads=1:lookahead-threads=1"
+            # With force-cfr the header states the frame rate, and the frames keep their times. Without it, FFmpeg 5
+            # gives reordered frames no duration, and torchcodec then answers a time with the next frame.
+            params = f"{X264_PARAMS}:open-gop=0:scenecut=0:threads=1:lookahead-threads=1:force-cfr=1"
             params += f":mastering-display={display}" * bool(display) + f":cll={light}" * bool(light)
             if self.splice:
-                params += f":sps-id={OUR_SPS_ID}"
+                params += f":sps-id={self._sps_id}"
             if qp is not None:
                 params += f":qp={qp}{_X264_AT_CHOSEN_QP}"
             if _has_slow_avx512():

@@ -1,9 +1,10 @@
 """Carries out a `Delivery`: the stored clip is decoded once, and what is delivered is encoded at most once.
 
-The files are H.264. Those at a model's rate have no B-frames unless they are compact, because a reader must reorder
+Encoded files are H.264. Those at a model's rate have no B-frames unless they are compact, because a reader must reorder
 frames to count them right.
 """
 
+import io
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -16,11 +17,11 @@ from av.container import InputContainer
 from av.video.frame import VideoFrame
 from numpy.typing import NDArray
 
+from curation.clips._copied import copied
 from curation.clips._delivered_frames import DeliveredFrames, ToFormat, at_rate
 from curation.clips._even_motion import even_frames
-from curation.clips._header_crop import cropped_in_header
 from curation.clips.clip import Stretch
-from curation.clips.delivery import Delivery
+from curation.clips.delivery import Delivery, Size
 from curation.clips.encode import Encoded, PieceEncoder
 from curation.clips.mux import encoded_track, write_mp4
 from curation.clips.quantizer import Quantizers
@@ -55,11 +56,19 @@ def render_pieces(data: bytes, delivery: Delivery) -> Iterator[bytes]:
         yield data
         return
     with _opened(data) as info:
-        may_be_lossless = delivery.format.header_crop and delivery.is_only_cropped
-        if may_be_lossless and (lossless := cropped_in_header(data, info, delivery.box)):
-            yield lossless
+        if delivery.may_be_copied and (made := copied(data, info, delivery)):
+            yield made
         else:
             yield from _encoded_pieces(info, delivery)
+
+
+def stream_of(data: bytes) -> tuple[str, Size]:
+    """Return the codec of a rendered clip, and the size of its frames before its header crops them."""
+    with av.open(io.BytesIO(data), "r") as clip:
+        decoder = clip.streams.video[0].codec_context
+        decoder.thread_count = 1
+        decoder.decode(next(clip.demux(video=0)))
+        return decoder.name, (decoder.coded_width, decoder.coded_height)
 
 
 def render_frames(

@@ -25,6 +25,7 @@ RESERVED = frozenset(
         "description",
         "crop",
         "crop_box",
+        "header_crop",
         MASK,
         masking.OVERLAYS,
         BALANCE,

@@ -27,6 +27,7 @@ from curation.errors import CannotDecode
 from curation.fetch.content_credentials import combined_types
 from curation.scorers.built_in import with_first_versions
 from curation.scorers.frames import ClipFrames
+from curation.scorers.overlays.aligned_edge import aligned_columns
 from curation.scorers.overlays.overlays import SourceLayout
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.plan import Task, only
@@ -201,6 +202,8 @@ class SharedFrameScorers:
         runners = [in_this_process(task, Context(), {}) for task in tasks]
         self._before_crop = [runner for runner in runners if not runner.sees_crop]
         self._after_crop = [runner for runner in runners if runner.sees_crop]
+        finds_crops = any(column.column == "crop_area" for task in tasks for column in task.columns)
+        self._aligns_crops = settings.aligns_crops and finds_crops
         self.need_frames = settings.small_frames or any(task.frames or task.scorer.needs_luma for task in tasks)
 
     def add_frames(
@@ -262,7 +265,10 @@ class SharedFrameScorers:
             runner.fail(clip, reason)
 
     def _crop(self, clip: FinishedClip) -> None:
-        delivery = plan_delivery(clip.row, self._settings.crop_limit)
+        limit = self._settings.crop_limit
+        if self._aligns_crops and limit is not None and clip.luma is not None:
+            clip.row |= aligned_columns(clip.row, clip.luma.frames, limit)
+        delivery = plan_delivery(clip.row, limit)
         if delivery.is_cropped or delivery.trim:
             key_frames = self._settings.cropped_key_frames
             clip.cropped = cropped_frames(clip, delivery.box, key_frames=key_frames, trim=delivery.trim)

@@ -38,6 +38,7 @@ class SourceSettings:
         audio_track: `auto`, a track's number from 1, or a language code.
         rough_key_frames: keep the grey 2 fps frames that are nearest to the key frames, for `Frames(exact=False)`.
         first_versions: the columns that are measured in version 1.
+        aligns_crops: move the left edge of a crop to where a header crop can put it.
     """
 
     detector: str = "cascade"
@@ -63,6 +64,7 @@ class SourceSettings:
     audio_track: int | str = "auto"
     rough_key_frames: bool = False
     first_versions: Collection[str] = ()
+    aligns_crops: bool = False
 
     @property
     def decodes_key_frames(self) -> bool:

@@ -85,9 +85,7 @@ def open_for_reading(dataset: Dataset, *, settled: bool = False) -> None:
     uri = dataset.storage.uri
     if uri in _open.choices | _open.recovering:
         return
-    if lost_files(dataset.storage):
-        with exclusive(dataset.storage):  # each new owner restores them
-            pass
+    undo_late_deletions(dataset)
     is_own = uri in _open.tables  # that transaction has recovered, and the work that is unfinished now is its own
     if settled and not is_own and dataset.storage.exists(REMOVAL):
         try:
@@ -99,6 +97,13 @@ def open_for_reading(dataset: Dataset, *, settled: bool = False) -> None:
         _finish_choices(dataset)
     if settled and not is_own:
         check_finished(dataset)
+
+
+def undo_late_deletions(dataset: Dataset) -> None:
+    """Restore the files that a replaced command has deleted from an object store. It locks only if there are some."""
+    if lost_files(dataset.storage):
+        with exclusive(dataset.storage):  # each new owner restores them
+            pass
 
 
 def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> None:

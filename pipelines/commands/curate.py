@@ -196,6 +196,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     from pipelines.api.whole_job import curate
     from pipelines.catalog.decisions.files import read_decision
     from pipelines.catalog.queries.preset_preview import clean_preview
+    from pipelines.commands._header_crop_advice import header_crop_lines
     from pipelines.errors import Refused
     from pipelines.job.status.caption_summary import flawed_caption_lines
     from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
@@ -230,6 +231,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
             lost_footage_lines(dataset),
             already_cut_lines(dataset, spec),
             dropped_lines(dataset, spec.decision.name),
+            header_crop_lines(dataset, spec, sources),
         ),
     ):
         click.echo("\n".join(lines) + "\n")

@@ -249,8 +249,8 @@ def _is_outdated(dataset: Dataset, name: str) -> bool:
 @click.option(
     "--header-crop/--no-header-crop",
     default=None,
-    help="Crop the right and bottom of H.264 clips without re-encoding. The pixels stay in the file, and some GPU "
-    "decoders fail on such shards.  [default: as in the existing shards, else off]",
+    help="Crop H.264 and HEVC clips in their headers, without re-encoding. The pixels stay in the file, and GPU "
+    "decoders may show them.  [default: as in the existing shards, else off]",
 )
 @click.option("--address", metavar="HEAD:PORT", help="Write on this Ray cluster.  [default: in this process]")
 @click.option(

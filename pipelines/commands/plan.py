@@ -47,10 +47,11 @@ class _Number(click.FloatRange):
     metavar="READ WRITTEN",
     help="Price of a million input tokens and of a million output tokens at the caption server.",
 )
+@click.option("--header-crop/--no-header-crop", default=None, help="Replaces shards.header_crop of SPEC.")
 def plan_command(
     spec: str, sample: str, decision: str | None, years: float | None, hours: float | None, nodes: int | None,
     days: float | None, node_cpus: float, node_gpus: float, price: float | None,
-    token_price: tuple[float, float] | None, gpu_memory: float | None = None,
+    token_price: tuple[float, float] | None, gpu_memory: float | None = None, header_crop: bool | None = None,
 ) -> None:  # fmt: skip
     """Estimate the time, nodes and cost of curating a corpus with SPEC, and name the bottleneck.
 
@@ -68,7 +69,11 @@ def plan_command(
         video_hours = hours if hours is not None else (years or 0.0) * HOURS_PER_YEAR
         within_h = None if days is None else 24 * days
         node = Node(node_cpus, node_gpus, price, token_price, gpu_memory or math.inf)
-        found = make_plan(with_own_preset(read_spec(spec)), rates, video_hours, node, nodes=nodes, within_h=within_h)
+        job = with_own_preset(read_spec(spec))
+        if header_crop is not None:
+            shards = job.shards.model_copy(update={"header_crop": "on" if header_crop else "off"})
+            job = job.model_copy(update={"shards": shards})
+        found = make_plan(job, rates, video_hours, node, nodes=nodes, within_h=within_h)
     except (PlanError, SpecError, DatasetError, OSError) as error:
         refuse(str(error))
     show(found, rates.video_s, decision)

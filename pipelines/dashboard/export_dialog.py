@@ -29,9 +29,10 @@ class Export:
 
     def __init__(
         self, dataset: Dataset, name: str, *, on_progress: Callable[[int, int, str], None] | None = None,
-        codec: str | None = None,
+        codec: str | None = None, header_crop: bool | None = None,
     ) -> None:  # fmt: skip
         self.dataset, self.name, self._on_progress, self._codec = dataset, name, on_progress, codec
+        self._header_crop = header_crop
         self._done: Exported | None = None
         self._step = ""
         self._stop = threading.Event()
@@ -64,7 +65,7 @@ class Export:
             raise DatasetError(f"the shards of {self.name} are being written from another page; wait for that")
         try:
             with showing(self._note_step):
-                return export(self.dataset, self.name, codec=self._codec, show=self.note)
+                return export(self.dataset, self.name, codec=self._codec, header_crop=self._header_crop, show=self.note)
         finally:
             lock.release()
 

@@ -97,6 +97,7 @@ def write_shards(job: Job) -> None:
         shard_bytes=shards.size,
         shard_clips=shards.clips,
         layout=shards.layout,
+        header_crop=None if shards.header_crop == "auto" else shards.header_crop == "on",
         quality=quality,
         wait=True,
     )

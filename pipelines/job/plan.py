@@ -26,6 +26,8 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.catalog.rows.corrected_rows import corrected_clips
 from pipelines.errors import Refused
+from pipelines.export.header_crops import EncodedPixels, encoded_pixels
+from pipelines.export.shards.video_format import has_header_crops
 from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, partitions_for, steps, with_measured_shards
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.resources import nodes as cluster
@@ -65,6 +67,8 @@ class Rates:
         shard_bytes: by decision, the bytes of the shards that the dataset has.
         decision: the one that was given.
         shards_s: the CPU time in which its jobs wrote their shards.
+        header_cropped_pixels: those of `cropped_pixels` that header crops spare from encoding.
+        has_header_crops: whether its shards were written with them.
 
     With a decision, clips, kept and clip_bytes are of the clips that it keeps.
     """
@@ -84,6 +88,8 @@ class Rates:
     shard_bytes: dict[str, float] = field(default_factory=dict)
     decision: str | None = None
     shards_s: float = 0.0
+    header_cropped_pixels: float = 0.0
+    has_header_crops: bool = False
 
 
 @dataclass(frozen=True)
@@ -208,7 +214,7 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
         for each in usage.stages
         if each.totals.gpu_s and each.totals.cpu_s
     }
-    storage = dataset.storage
+    storage, pixels = dataset.storage, _encoded_pixels(clips)
     disk = disk_use(storage)._replace(stored_clips=sum(dataset.media.sizes().values()))  # also those in its parts
     return Rates(
         cpu_s={stage: seconds / video_s for stage, seconds in spent.items() if seconds},
@@ -220,19 +226,20 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
         sources=len(sources) / video_s,
         all_clips=_sum(sources["clips"]) / video_s,
         small_bytes=_sum(sizes.filter(pc.less_equal(sizes, SMALL))) / video_s,
-        cropped_pixels=_cropped_pixels(clips) / video_s,
+        cropped_pixels=pixels.without / video_s,
         gpu_s={stage: ratio * spent[stage] / video_s for stage, ratio in on_gpus.items() if spent.get(stage)},
         disk=disk.times(1 / video_s),
         shard_bytes={name: bytes_in(storage, [f"shards/{name}"]) / video_s for name in storage.folders("shards")},
         decision=decision,
         shards_s=read_cpu_time(storage).shards_s / video_s,
+        header_cropped_pixels=(pixels.without - pixels.remaining) / video_s,
+        has_header_crops=any(has_header_crops(storage, name) for name in storage.folders("shards")),
     )
 
 
-def _cropped_pixels(clips: pa.Table) -> float:
+def _encoded_pixels(clips: pa.Table) -> EncodedPixels:
     rows = clips.filter(pc.is_valid(clips["picture_area"])).select(COLUMNS).to_pylist()
-    deliveries = (plan_delivery(row, MAX_LOSS) for row in rows)
-    return sum(math.prod(each.size) * each.frames for each in deliveries if not each.is_stored)
+    return encoded_pixels(plan_delivery(row, MAX_LOSS) for row in rows)
 
 
 def _sum(column: pa.ChunkedArray) -> float:
@@ -282,9 +289,12 @@ def make_plan(
         for name, stages in stages_of.items()
     }
     cpu_hours = sum(sum(stages.values()) for stages in hours_of.values())
-    amounts = rates.sources, rates.all_clips, rates.clips, rates.small_bytes, rates.clip_bytes, rates.cropped_pixels
+    header_crop = spec.shards.header_crop == "on"
+    pixels = rates.cropped_pixels - (rates.header_cropped_pixels if header_crop else 0)
+    amounts = rates.sources, rates.all_clips, rates.clips, rates.small_bytes, rates.clip_bytes, pixels
     after = steps(spec, *(3600 * video_hours * amount for amount in amounts))
-    after = with_measured_shards(after, video_hours * rates.shards_s)
+    if header_crop == rates.has_header_crops:  # else the sample's shards were made in another way
+        after = with_measured_shards(after, video_hours * rates.shards_s)
     gpu_hours = {name: video_hours * rates.gpu_s[name] for name in stages_of if name in rates.gpu_s}
     if gpu_hours and not node.gpus:
         raise PlanError(f"{', '.join(gpu_hours)} ran on GPUs in the measured dataset; give --node-gpus")

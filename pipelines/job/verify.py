@@ -19,6 +19,7 @@ from pipelines.catalog.dataset import Dataset, is_compacted, is_segment
 from pipelines.catalog.tables.files import numbered
 from pipelines.catalog.tables.source_files import FIND_OUTDATED
 from pipelines.catalog.tables.spill import enough_room, insert, number, spilling
+from pipelines.catalog.transaction import undo_late_deletions
 from pipelines.catalog.words.formatting import clip_count, count, some_of
 from pipelines.job import lowered_minimum
 from pipelines.job.output import job_transaction
@@ -89,6 +90,7 @@ class Verdict:
 
 def verify(dataset: Dataset) -> Verdict:
     """Compare the videos' counts with the rows of the clips, and those with the media. Raises OSError."""
+    undo_late_deletions(dataset)
     con, verdict = spilling(), Verdict()
     with enough_room():
         _load(con, dataset, verdict.unreadable)

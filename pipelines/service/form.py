@@ -52,6 +52,7 @@ _LABELS = {
     "shards.write": "Write shards",
     "shards.size": "Size of a shard",
     "shards.clips": "Most clips in a shard",
+    "shards.header_crop": "Crop without encoding again",
     "resources.cpus": "Most CPUs",
     "resources.source_cpus": "CPUs for each video worker",
     "resources.source_actors": "Video workers",

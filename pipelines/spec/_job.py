@@ -279,6 +279,7 @@ class Spec(_Section):
             segment_bytes=self.resources.segment,
             speech=self.choices().get("speech"),
             first_versions=self._first_versions(),
+            aligns_crops=self.shards.header_crop == "on",
         )
 
     def with_input(self, **keys: Any) -> Self:

@@ -28,6 +28,10 @@ def _word_off(value: Any) -> Any:
     return "off" if value is False else value
 
 
+def _word_on(value: Any) -> Any:
+    return "on" if value is True else value
+
+
 Off = BeforeValidator(_word_off)
 """Of a key that may be `off`, which YAML 1.1 reads as false when it is written bare."""
 
@@ -279,6 +283,9 @@ class Shards(_Section):
     quality: Literal["auto", "source", "high", "compact"] = "auto"
     """Quality of re-encoded clips. `source` follows the source's own; `high` and `compact` are fixed. `auto`: as in the
     existing shards, else `source`."""
+    header_crop: Annotated[Literal["auto", "on", "off"], Off, BeforeValidator(_word_on)] = "auto"
+    """Crop H.264 and HEVC clips in their headers instead of encoding them again. The cropped pixels stay in the files,
+    and GPU decoders may show them. `auto`: as in the existing shards, else off."""
 
 
 class Workers(_Section):

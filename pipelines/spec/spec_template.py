@@ -83,6 +83,7 @@ shards:
   size: 500 MB            # target size of a shard
   clips: 1000             # maximum number of clips in a shard
   quality: auto           # of the clips that an export encodes again
+  header_crop: auto       # on: crop without encoding again; the cropped pixels stay in the files
   layout: auto            # append: new videos go into new shards, and the others are not written again
 
 resources:

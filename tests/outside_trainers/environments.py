@@ -24,6 +24,8 @@ RELEASES = {
     "finetrainers": Release(("finetrainers==0.2.0", "av"), "2025-05-01"),
     "simpletuner": Release(("simpletuner[cpu]==4.10.1",), "2026-10-23"),
 }
+_READERS = {"readers": Release(("torchcodec==1.0.0", "torch==2.13.0", "decord==0.6.0"), "2027-01-01")}
+"""The libraries with which most trainers decode their clips."""
 PYTHON = "3.12"  # SimpleTuner's oldest
 FOLDER = Path(sys.prefix, "trainers")
 PROGRAMS = Path(__file__).with_name("programs")
@@ -41,7 +43,7 @@ NO_TELEMETRY = {
 
 def install(trainer: str) -> Path:
     """Return the trainer's environment, and make it first unless it has this release."""
-    release, environment = RELEASES[trainer], FOLDER / trainer
+    release, environment = (RELEASES | _READERS)[trainer], FOLDER / trainer
     record = environment / "release.txt"
     if record.exists() and record.read_text() == repr(release):
         return environment

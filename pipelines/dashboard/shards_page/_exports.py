@@ -20,6 +20,7 @@ from pipelines.catalog.decisions.splits import splits_of
 from pipelines.catalog.rows.journal import Change
 from pipelines.catalog.words.formatting import clip_count, count
 from pipelines.export.shards.named_versions import VersionUse, list_versions
+from pipelines.export.shards.video_format import has_header_crops
 
 _COMPARED_UP_TO = 100_000  # clips of a dataset; beyond that, the ids in its shards are not read
 
@@ -39,6 +40,7 @@ class ExportRow:
     state: str = "damaged"
     why: str = ""
     versions: list[VersionUse] = field(default_factory=list)
+    header_crop: bool = False
 
     @property
     def is_complete(self) -> bool:
@@ -53,7 +55,7 @@ def export_rows(dataset: Dataset, changes: list[Change]) -> list[ExportRow]:
         row, versions = ExportRow(name), Versions(dataset.storage, name)
         try:
             row.record = read_decision(dataset, name) if name in decided else None
-            row.versions = list_versions(versions)
+            row.versions, row.header_crop = list_versions(versions), has_header_crops(dataset.storage, name)
             row.state, row.why = _state(dataset, versions, row.record, changes)
         except (DatasetError, SchemaError, OSError, pa.ArrowException) as error:
             row.why = str(error)

@@ -17,9 +17,18 @@ from pipelines.export.shards.named_versions import keep_version
 class WritingShards(Task):
     """The export that Decide's button also runs. With `holds_out`, the decision first gets a validation split."""
 
-    def __init__(self, data: OpenDataset, name: str, link: str, *, holds_out: bool, codec: str | None) -> None:
+    def __init__(
+        self,
+        data: OpenDataset,
+        name: str,
+        link: str,
+        *,
+        holds_out: bool,
+        codec: str | None,
+        header_crop: bool | None = None,
+    ) -> None:
         self._data, self._link, self._holds_out = data, link, holds_out
-        self._export = Export(data.dataset, name, on_progress=self._note, codec=codec)
+        self._export = Export(data.dataset, name, on_progress=self._note, codec=codec, header_crop=header_crop)
         super().__init__()
 
     def _work(self) -> dict[str, Any]:

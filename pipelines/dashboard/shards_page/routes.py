@@ -42,6 +42,7 @@ class _Export(BaseModel):
 class _Writing(_Export):
     hold_out: bool = False
     codec: Literal["h264"] | None = None
+    header_crop: bool | None = None
 
 
 class _Hold(_Export):
@@ -135,7 +136,8 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
             if asked.export not in data.decisions():
                 raise HTTPException(404, f"there is no decision called {asked.export}")
         link = f"{base}/d/{name}"
-        return start(name, lambda: WritingShards(data, asked.export, link, holds_out=asked.hold_out, codec=asked.codec))
+        choices: dict[str, Any] = {"holds_out": asked.hold_out, "codec": asked.codec, "header_crop": asked.header_crop}
+        return start(name, lambda: WritingShards(data, asked.export, link, **choices))
 
     @router.post("/keep")
     def keep(request: Request, name: str, asked: _Hold) -> dict[str, Any]:

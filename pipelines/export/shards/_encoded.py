@@ -36,7 +36,11 @@ def encoding_key(sample: Sample) -> str | None:
     quality = video.quality
     if quality == "source":
         quality = f"up to QP {delivery.coarsest_qp}" if delivery.coarsest_qp else "high"
-    format = (delivery.is_converted, video.size, video.fps, video.even_motion, video.header_crop, quality)
+    in_header = video.header_crop and not delivery.is_drawn
+    if video.all_sides:
+        in_header = delivery.is_cropped and delivery.may_be_copied
+        quality += ", all sides" if in_header else ""
+    format = (delivery.is_converted, video.size, video.fps, video.even_motion, in_header, quality)
     return hashlib.sha256(repr((_REVISION, parts, frames, format)).encode()).hexdigest()[:32]
 
 

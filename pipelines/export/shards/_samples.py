@@ -41,6 +41,7 @@ RELATIVE = ("near_duplicate", "duplicate_of", "nearest_clip", "nearest_match")
 ADDED = (
     pa.field("decision", pa.string()),
     pa.field("crop_box", pa.list_(pa.int64())),
+    pa.field("header_crop", pa.bool_()),
     pa.field("shard_format", pa.string()),
     pa.field(MASK, pa.list_(pa.struct([(name, pa.float64()) for name in MaskBox._fields]))),
 )
@@ -111,6 +112,8 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
             delivery, stored = delivered(row, format)
             if format.crop_limit is not None or format.video.size or format.is_any_cropped:
                 row["crop_box"] = list(delivery.shown)
+            if format.video.all_sides:
+                row["header_crop"] = delivery.is_cropped and delivery.may_be_copied
             if format.masks:
                 row[MASK] = mask_data(delivery.mask)
             video = format.video
@@ -123,9 +126,26 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
                 for key, value in row.items()
                 if key not in NOT_IN_JSON and not isinstance(value, bytes)
             } | {"decision": format.decision}
-            data = json.dumps(meta, ensure_ascii=False, sort_keys=True, allow_nan=False, separators=(",", ":"))
             caption = without_secrets(without_controls(schema.clip_caption(row) or ""))
-            yield Sample(row, data.encode(), caption.encode(), delivery, shard, stored)
+            yield Sample(row, _as_json(meta), caption.encode(), delivery, shard, stored)
+
+
+def meta_of_file(sample: Sample, mp4: bytes) -> bytes:
+    """Return the sample's JSON for this file. A clip that was to be copied may have been encoded after all."""
+    delivery = sample.delivery
+    if not delivery.may_be_copied:
+        return sample.meta
+    from curation.clips.render import stream_of  # the codecs, which an export of copies does not need
+
+    meta = json.loads(sample.meta)
+    meta["codec"], (width, height) = stream_of(mp4)
+    if meta.get("header_crop"):
+        meta["header_crop"] = width >= delivery.stored.width and height >= delivery.stored.height
+    return _as_json(meta)
+
+
+def _as_json(meta: dict[str, Any]) -> bytes:
+    return json.dumps(meta, ensure_ascii=False, sort_keys=True, allow_nan=False, separators=(",", ":")).encode()
 
 
 def delivered(row: dict[str, Any], format: SampleFormat) -> tuple[Delivery, dict[str, Any]]:

@@ -25,7 +25,7 @@ from pipelines.catalog.tables.media import BLOCK, why
 from pipelines.export.shards._encoded import KEY, encoding_key, has_encoded
 from pipelines.export.shards._media import fetch
 from pipelines.export.shards._same_samples import has_same_samples, own_digest, own_values
-from pipelines.export.shards._samples import POINTERS, Sample
+from pipelines.export.shards._samples import POINTERS, Sample, meta_of_file
 from pipelines.export.shards._spilled import Spilled
 from pipelines.export.shards.layout import OWN_DIGEST, SOURCES
 from workers.watchdog import Limits
@@ -163,7 +163,7 @@ def _write(
             own.append(own_values(values, sample.caption))
             row = {key: sample.row[key] for key in ("clip_id", "duration_s", "frames")} | _selected_by(values)
             row[KEY] = encoding_key(sample)
-            for kind, content in (("mp4", data), ("json", sample.meta), ("txt", sample.caption)):
+            for kind, content in (("mp4", data), ("json", meta_of_file(sample, data)), ("txt", sample.caption)):
                 member = tarfile.TarInfo(f"{clip_id}.{kind}")
                 member.size, member.mode, member.mtime = len(content), 0o644, 0
                 row |= {f"{kind}_offset": tar.offset + BLOCK, f"{kind}_size": len(content)}

@@ -33,12 +33,17 @@ from pipelines.export.shards._contents import Contents, by_license, by_model, by
 from pipelines.export.shards._kept_files import connected, exported_schema, rows_of
 from pipelines.export.shards._loader_config import OVERRIDE, loader_config, override_of, stored_version
 from pipelines.export.shards.layout import placed_among, shard_numbers
+from pipelines.export.shards.video_format import has_header_crops
 
 CARD, BESIDE = NAMES = ("README.md", "README.clipmill.md")
 _DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)  # the header names hundreds of columns
 _FILTERS = "## Filters"
 _AUDIT = "## Audit\n\nManual answers about random samples, with 95 % intervals, as of the last export."
 _CROPPED = "(`crop: auto`)"
+_HEADER_CROPS = (
+    "Clips may be cropped only in their headers (`header_crop` in the `.json`). **The cropped pixels, such as logos "
+    "and subtitles, are still in these files.** Decode them on a CPU: GPU decoders may ignore the crop."
+)
 _MOST_LICENSES = 50
 _SHARDS_AT_ONCE = 256
 _SIZES = ("n<1K", "1K<n<10K", "10K<n<100K", "100K<n<1M", "1M<n<10M", "10M<n<100M", "100M<n<1B", "1B<n<10B")
@@ -107,6 +112,8 @@ def write_card_of(
     filters = (
         _filters(decision, schema) if decision else texts[target].rpartition(_FILTERS)[2].rpartition("<!--")[0].strip()
     )
+    if decision and decision.get("crop") == "auto" and has_header_crops(storage, name):
+        filters += f"\n\n{_HEADER_CROPS}"
     audit = audit_lines(Audit(Edits(Dataset(storage.uri)), name).result()) if decision else []
     if audit:
         filters += f"\n\n{_AUDIT}\n\n" + "\n".join(f"- {_cell(line)}" for line in audit)

@@ -34,14 +34,18 @@ def chosen_format(
     path = f"{folder}/{FORMAT}"
     if (codec, size, fps, even_motion) != (None, None, None, False):
         chosen = OutputFormat(codec or "h264", size and (size[0], size[1]), fps, even_motion)
+        recorded = AS_STORED
         with suppress(DatasetError):  # this is how a damaged record is replaced
-            quality = quality or _recorded(storage, path).quality
+            recorded = _recorded(storage, path)
     elif header_crop is None and quality is None:
         return _recorded(storage, path)
     else:
-        chosen = _recorded(storage, path)
+        chosen = recorded = _recorded(storage, path)
     header_crop = chosen.header_crop if header_crop is None else header_crop
-    chosen = _checked(replace(chosen, header_crop=header_crop, quality=quality or chosen.quality))
+    # Shards that were cropped on two sides stay so, or asking for header crops again would replace them.
+    all_sides = header_crop and (recorded.all_sides or not recorded.header_crop)
+    quality = quality or recorded.quality
+    chosen = _checked(replace(chosen, header_crop=header_crop, all_sides=all_sides, quality=quality))
     if chosen == AS_STORED:
         storage.remove(path)
     else:
@@ -49,12 +53,23 @@ def chosen_format(
     return chosen
 
 
+def has_header_crops(storage: Storage, name: str) -> bool:
+    """Return whether the export of this decision was last written with header crops."""
+    with suppress(DatasetError):
+        return _recorded(storage, f"shards/{name}/{FORMAT}").header_crop
+    return False
+
+
 def as_json(video: OutputFormat) -> str:
     """As format.json and each sample hold it. Newer keys are there only if set, so older shards still match."""
     fields = {"codec": video.codec, "size": video.size, "fps": video.fps, "even_motion": video.even_motion}
     if video.quality != AS_STORED.quality:
         fields["quality"] = video.quality
-    return json.dumps(fields | ({"header_crop": True} if video.header_crop else {}))
+    if video.header_crop:
+        fields["header_crop"] = True
+    if video.all_sides:
+        fields["all_sides"] = True
+    return json.dumps(fields)
 
 
 def _recorded(storage: Storage, path: str) -> OutputFormat:
@@ -65,7 +80,8 @@ def _recorded(storage: Storage, path: str) -> OutputFormat:
         size = saved["size"] and tuple(saved["size"])
         header_crop = saved.get("header_crop", False)
         video = OutputFormat(saved["codec"], size, saved["fps"], saved["even_motion"], header_crop)
-        return _checked(replace(video, quality=saved.get("quality", video.quality)))
+        quality, all_sides = saved.get("quality", video.quality), saved.get("all_sides", False)
+        return _checked(replace(video, quality=quality, all_sides=all_sides))
     except DamagedRecord as error:
         raise DatasetError(f"{error}; export with --codec to replace it") from None
     except (ValueError, TypeError, KeyError) as error:

@@ -24,8 +24,8 @@ The JSON is strict. A missing number is null. A missing text is "" where other c
 that take the type of a key from the first samples; the card declares all types.
 
 No frame is decoded, except of HDR, corrected and repaired clips, and where one codec, size or rate is asked
-for. Those are re-encoded; their `.json` has the delivered size and rate, and `crop_box` (left, top, width, height)
-says where they lie in the stored frame.
+for. Those are cut or re-encoded; their `.json` has the delivered size and rate, and `crop_box` (left, top, width,
+height) says where they lie in the stored frame.
 
 A shard that a held version has is preserved before it is replaced (`curation.dataset.versions`), and a clip that some
 shard has in the same encoding is copied from there.
@@ -128,7 +128,7 @@ def export(
     and appends once a version is held.
     `codec` (`h264` or `stored`), `size` (width, height), `fps`, `even_motion`: one format for all clips. Without any of
     these, that of the existing export stays. If some readers cannot decode the clips, the result has `warnings`.
-    `header_crop`: crop the right and the bottom of H.264 clips without re-encoding; None keeps the existing choice.
+    `header_crop`: crop H.264 and HEVC clips in their headers, without re-encoding; None keeps the existing choice.
     `quality`: `source`, `high` or `compact`, of the clips that are encoded; None keeps the existing choice.
     `verify`: read shards that are there against their checksums, and write those again that are damaged. Held
     versions are repaired from intact copies; if a shard has none, the result counts the `damaged_holds`.

@@ -36,7 +36,7 @@ def _fingerprint(spec: Spec, tasks: Sequence[Task]) -> str:
         for task in tasks
         for column in task.columns
     ]
-    parts = keys, models, spec.crop_limit(), spec.resources.segment
+    parts = keys, models, spec.crop_limit(), spec.shards.header_crop == "on", spec.resources.segment
     return hashlib.blake2b(repr(parts).encode(), digest_size=16).hexdigest()
 
 

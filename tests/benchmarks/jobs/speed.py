@@ -7,7 +7,8 @@ For long, edited HD video, and against the checkout of an earlier release:
     python -m curation.weights.training_videos tests/benchmarks/lists/speed_videos.json FOLDER --part test
     python -m tests.benchmarks.jobs.speed FOLDER --release CHECKOUT --only clean exact --python /path/to/v2d/bin/python
 
-`--release` adds a table of both datasets of `--preset clean`: their bytes, and what `shard_quality` measures.
+`--release` or `--datasets` adds a table of the datasets of `--preset clean`:
+their bytes, and what `shard_quality` measures.
 
 Data-Juicer cuts and measures motion as in `clean_peer`, which says how to install it, with one process for each CPU.
 Its text filter is left out, as it takes most of its time on a CPU.
@@ -32,6 +33,7 @@ import os
 import subprocess
 import tarfile
 import tempfile
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -51,9 +53,9 @@ _SHARDS_A_PROCESS = 4  # video2dataset starts a new process after five, which wo
 _SAME_WORK = ("clips.mode=keyframe", "scores.motion=only", "scores.versions.motion_coarse=1", "scores.text=off")
 _HEADER = ["job", "clock, s", "of it start, s", "CPU, decodes", "of it start", "delivered, s"]
 _HEADER += ["clock s an hour delivered, no start", "GB an hour delivered"]
-_CLEAN = ("--preset", "clean")
+_CLEAN, _HEADER_CROPS = ("--preset", "clean"), "--set=shards.header_crop=on"
 _DATASET_HEADER = ["job", "CPU, s", "peak memory, MB", "dataset, MB", "clips delivered", "luma PSNR, dB", "worst clip"]
-_DATASET_HEADER += ["samples a CPU second"]
+_DATASET_HEADER += ["samples a CPU second", "shards over the source's bytes for that time"]
 
 
 class Run(NamedTuple):
@@ -72,11 +74,14 @@ def main() -> None:
     parser.add_argument("--data-juicer", metavar="PYTHON", help="of the environment that holds Data-Juicer")
     parser.add_argument("--same-work", action="store_true", help="only the rows of cuts, keyframe clips and flow")
     parser.add_argument("--release", type=Path, metavar="CHECKOUT", help="also run its --preset clean")
+    parser.add_argument("--datasets", action="store_true", help="also compare the datasets of --preset clean")
     parser.add_argument("--only", nargs="+", metavar="WORD", help="only the rows whose names have one of these")
     options = parser.parse_args()
+    judged = bool(options.release or options.datasets)
     jobs: dict[str, Callable[[Path], Run]] = {
         "clipmill curate": _ours,
-        "clipmill curate --preset clean": partial(_ours, options=_CLEAN, judged=bool(options.release)),
+        "clipmill curate --preset clean": partial(_ours, options=_CLEAN, judged=judged),
+        "clipmill curate --preset clean, header crops": partial(_ours, options=(*_CLEAN, _HEADER_CROPS), judged=judged),
         "clipmill curate, video2dataset's work": partial(_ours, options=[f"--set={each}" for each in _SAME_WORK]),
     }
     if options.release:
@@ -101,7 +106,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as tiny:
         make_film(Path(tiny) / "tiny.mp4", [Shot("bunny", 75)], [], size=(128, 72), gop=12)
         print_table(_HEADER, (measured_row(name, Path(tiny)) for name in jobs))
-    if options.release:
+    if judged:
         print()
         print_table(_DATASET_HEADER, ([name, *run.dataset] for name, run in runs.items() if run.dataset))
 
@@ -135,7 +140,21 @@ def _dataset_cells(cost: Cost, dataset: Path) -> list[str]:
     psnrs_db = shard_quality.clip_psnrs_db(shards) or [math.nan]
     cells = [f"{cost.cpu_s:.1f}", f"{cost.peak_bytes / 1e6:.0f}", f"{size / 1e6:.1f}", str(clips)]
     cells += [f"{np.mean(psnrs_db):.1f}", f"{min(psnrs_db):.1f}"]
-    return [*cells, f"{shard_quality.samples_a_cpu_second(shards):.2f}"]
+    return [*cells, f"{shard_quality.samples_a_cpu_second(shards):.2f}", f"{_bytes_over_source(shards):.2f}"]
+
+
+def _bytes_over_source(shards: Path) -> float:
+    """Return the bytes of the shards over those of the sources' packets, video and audio, in the delivered times."""
+    spans_s = defaultdict(list)
+    for row, _ in shard_quality._samples(shards):
+        spans_s[row["source_uri"]].append((row["start_pts"] * row["time_base"], row["end_pts"] * row["time_base"]))
+    source_bytes = 0
+    for uri, spans in spans_s.items():
+        with av.open(uri.removeprefix("file://")) as source:
+            for packet in source.demux():
+                if packet.pts is not None and any(start <= packet.pts * packet.time_base < end for start, end in spans):
+                    source_bytes += packet.size
+    return sum(tar.stat().st_size for tar in shards.glob("*.tar")) / source_bytes if source_bytes else math.nan
 
 
 def _peer(videos: Path, python: str, precision: str) -> Run:

@@ -28,6 +28,7 @@ from pipelines.dashboard.shards_page.routes import shards_routes
 from pipelines.export.shards.write import export
 from tests.pipelines.dashboard.pages import serving_app
 from tests.pipelines.dashboard.written_runs import add_batch, write_run
+from tests.pipelines.export.cropping import flawed_dataset
 from tests.synthetic import make_dataset
 
 ALL = {"height": {"min": 1}}
@@ -112,6 +113,17 @@ def test_the_validation_split_is_shown_and_stale_scores_get_a_button(laptop, add
     offer = laptop.get_by_role("link", name="Update the scores")
     expect(offer).to_have_attribute("href", f"/d/{out.name}/browse?decision=default&offer=rescore")
     expect(laptop.locator("#outcome")).not_to_contain_text("clipmill score")
+
+
+def test_header_crops_are_chosen_for_a_decision_that_crops(laptop, address, out):
+    shutil.rmtree(out)
+    decide(str(flawed_dataset(out)), {"crop": "auto"}, "default")
+    laptop.goto(f"{address}/d/{out.name}/shards")
+    laptop.get_by_label("Crop without encoding again").check()
+    laptop.get_by_role("button", name="Write shards").click()
+    expect(laptop.locator(".state")).to_have_text("current")
+    expect(laptop.get_by_label("Crop without encoding again")).to_be_checked()
+    assert json.loads((out / "shards/default/format.json").read_text())["all_sides"]
 
 
 def test_shards_are_not_written_beside_the_datasets_job(out, monkeypatch):

@@ -17,6 +17,7 @@ from pipelines.job.plan import Node, PlanError, make_plan, measured
 from pipelines.report.cpu_time import CpuTime, add_cpu_time
 from pipelines.report.usage import StageUsage, Totals, Usage, add_usage
 from pipelines.spec import parse_spec
+from pipelines.spec.sections import Shards
 
 
 @pytest.fixture
@@ -76,6 +77,8 @@ def test_the_steps_after_scoring_are_counted_and_the_drivers_do_not_shrink_with_
     add_cpu_time(sample.storage, CpuTime(shards_s=50.0))
     slow = make_plan(cropping, measured(sample), 1e4, Node(), nodes=1)
     assert sum(step.cpu_hours for step, _ in slow.after if step.name in ("shards", "cropping")) == pytest.approx(5000)
+    in_headers = cropping.model_copy(update={"shards": Shards(header_crop=True)})
+    assert "cropping" not in [step.name for step, _ in make_plan(in_headers, measured(sample), 1e4, Node()).after]
     huge = make_plan(spec(), rates, 1e4, Node(), nodes=10**6)
     assert huge.total_hours > huge.driver_hours > huge.balanced_hours
 

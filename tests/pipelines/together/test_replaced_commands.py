@@ -160,7 +160,8 @@ def test_a_takedown_does_not_wait_for_a_frozen_export_which_then_begins_again(ou
 
 
 @pytest.mark.parametrize("place", ["s3"])
-def test_a_reader_finds_the_media_that_a_late_deletion_has_taken(contested_root, made, monkeypatch):
+@pytest.mark.parametrize("reader", ["verify {data}", "browse {data}"])
+def test_a_reader_finds_the_media_that_a_late_deletion_has_taken(contested_root, made, reader, monkeypatch):
     storage = Storage(contested_root)
     copy(Storage(made / "data"), storage)
     [tar], delete = storage.files_below("media"), storage.fs.rm_file
@@ -175,5 +176,5 @@ def test_a_reader_finds_the_media_that_a_late_deletion_has_taken(contested_root,
         patch.setattr(storage.fs, "rm_file", late)
         storage.remove(tar)
     assert not storage.exists(tar)
-    assert all(clip.read_bytes() for clip in clipmill.open(contested_root))
+    run(reader, data=contested_root)
     assert storage.read(tar) == data

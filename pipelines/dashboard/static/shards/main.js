@@ -18,9 +18,11 @@ async function request(path, body) {
 
 const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
 
+const headerCrop = (name) => document.querySelector(`[data-export="${CSS.escape(name)}"] [name=header_crop]`)?.checked;
+
 function noteOf({ text, remedy, offer }, name) {
   const note = element("p", {}, ...withCode(text), " ");
-  const writeAgain = () => request("write", { export: name, codec: remedy }).then(follow).catch(complain);
+  const writeAgain = () => request("write", { export: name, codec: remedy, header_crop: headerCrop(name) }).then(follow).catch(complain);
   if (offer) note.append(element("a", { className: "button changes", href: offer.href }, offer.title));
   if (remedy === "h264") note.append(element("button", { className: "changes", onclick: writeAgain }, "Write all as H.264"));
   return note;
@@ -56,8 +58,9 @@ async function follow(status) {
 
 async function act(action, target, hold) {
   const name = target.closest("[data-export]").dataset.export;
+  const choices = action === "write" ? { header_crop: headerCrop(name) } : {};
   try {
-    const answer = await request(action, { export: name, hold });
+    const answer = await request(action, { export: name, hold, ...choices });
     if (action === "release") { // which is no task, and leaves a running one alone
       await list().finally(() => say(answer));
       return;
