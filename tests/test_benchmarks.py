@@ -49,6 +49,7 @@ SMOKE_RUNS = {
     "delivery VIDEOS work": "PSNR",
     "device_models --device cpu --size tiny --clips 1": "clips/s",
     "duplicates work make search check --clips 2000": "of the exact search",
+    "edit_sweep SHOT work --part tuning --edits ticker": "| still | 2 | 2 |",
     "encoders VIDEOS/a.mp4": "stored edges",
     "even_motion VIDEOS/a.mp4": "median video",
     "export_sync DATASET EXPORT": "a.mp4, 25.00",
@@ -86,6 +87,7 @@ SMOKE_RUNS = {
     "overlay_regions VIDEOS VIDEOS": "regions are overlays",
     "ratings aesthetic RATED --head RATED/head.pth": "| all | 8 |",
     "ratings similarity RATED": "| 16 | 8 |",
+    "rule_gains SHOT work --every 20": "1 real videos and 2 edited shots",
     "run_page work --steps 20000": "with its cache",
     "search VIDEOS conse": "R@10 1.00",
     "search_recall MSR --model conse --frames 8 --part tuning": "200 candidates: 1.000",
@@ -168,6 +170,14 @@ class Inputs:
         }
         for name, videos in lists.items():
             (self.root / f"{name}.json").write_text(json.dumps(videos))
+
+    def shot(self, folder: Path) -> None:
+        """One more video of `single_shots`, without a flaw."""
+        self.path("VIDEOS")
+        make_film(folder / "a.mp4", [Shot("bunny", 100)], size=(448, 252))
+        listed = self.root / "single_shots.json"
+        video = {"sha256": file_hash(folder / "a.mp4"), "part": "tuning", "kind": "moving_camera"}
+        listed.write_text(json.dumps([*json.loads(listed.read_text()), video]))
 
     def network(self, folder: Path) -> None:
         (folder / "a.npz").symlink_to(ROOT / "curation/scorers/overlays/network.npz")
@@ -255,7 +265,7 @@ def test_a_benchmark_runs(command, inputs, tmp_path):
         pull(*EXTRA_MODELS[command])
     name, *arguments = shlex.split(command)
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
-    if {"VIDEOS", "DATASET"}.intersection(arguments):
+    if {"VIDEOS", "DATASET", "SHOT"}.intersection(arguments):
         environment["CLIPMILL_BENCHMARK_LISTS"] = str(inputs.root)
     (module,) = [each.module for each in programs() if each.name == name]
     program = [sys.executable, "-m", module, *map(inputs.path, arguments)]
