@@ -10,6 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.clips.clean_range import clean_range
+from curation.clips.mask import OVERLAY_BOXES
 from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut
 from curation.errors import CannotScore
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
 _MIN_SIDE_PX = 16
 _SAMPLED_FPS = 2
+_ROUNDING_S = 0.001  # of the stored times of overlays
 
 
 @dataclass(eq=False, repr=False)
@@ -135,7 +137,8 @@ class ClipFrames(Mapping[str, Any]):
             inside = self.in_clean_range(row)
             in_run = Box(*(edge * self.run.shape[1] // self.sampled.shape[1] for edge in box))
             times_s = inside.run_edges_s[:-1]
-            self._scenes[key] = Scene(box.of(inside.sampled), in_run.of(inside.run), times_s, row["rate_fps"])
+            overlays = _overlay_boxes(row, self.sampled.shape[1:], box)
+            self._scenes[key] = Scene(box.of(inside.sampled), in_run.of(inside.run), times_s, row["rate_fps"], overlays)
         return self._scenes[key]
 
     @cached_property
@@ -193,6 +196,18 @@ def clean_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
 def picture_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
     """Return the stored image inside the bars in a frame of this size, or None if the clip has none."""
     return _box(row, "crop", height, width) if row.get("picture_area") else None
+
+
+def _overlay_boxes(row: Mapping[str, Any], shape: Sequence[int], part: Box) -> list[Box]:
+    """Return the possible overlays in a clip's clean range, in pixels of a part of a frame of this height and width."""
+    (height, width), trim, boxes = shape, clean_range(row), []
+    for overlay in row.get(OVERLAY_BOXES) or ():
+        if trim and (overlay["end_s"] <= trim.start_s + _ROUNDING_S or overlay["start_s"] >= trim.end_s - _ROUNDING_S):
+            continue
+        sides = np.multiply([overlay[name] for name in Box._fields], (width, height) * 2)
+        if (box := Box(*sides.round().astype(int).tolist()).within(part)).area:
+            boxes.append(box.moved(-part.left, -part.top))
+    return boxes
 
 
 def box_columns(box: Box, shape: Sequence[int], area: str, prefix: str) -> dict[str, float]:

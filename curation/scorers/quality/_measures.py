@@ -1,6 +1,6 @@
 """Quality measures that need no model. Frames are (N, H, W) full-range luma.
 
-`sharpness`, `exposure`, `graphics` and `slideshow` take the 2 fps frames of about 512x288 pixels.
+They take the 2 fps frames of about 512x288 pixels.
 The constants were chosen on the tuning part of tests/benchmarks/clean_clips/clean.py.
 """
 
@@ -8,14 +8,10 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.alignment import aligned
 from curation.scorers.overlays.bars import Luma, evenly
 
 _FRAMES = 5
 _MOST_ENLARGED = 1.7  # at 2, crisp renderings of 128 px count as blurred; at 1.5, a blurred test video of 144p does not
-_STILL_AGREEMENT = 0.5  # in a still image, most corners move together
-_STILL_LEVELS, _NEW_SLIDE_LEVELS = 3, 30  # over `_SLOW_GAP`, tuning stills changed by under 2 levels, or by over 45
-_SLOW_GAP = 6  # frames at 2 fps
 
 
 def sharpness(frames: Luma, own_scale: float = 1.0) -> float:
@@ -55,24 +51,6 @@ def graphics(frames: Luma) -> float:
     return float(np.median(values))
 
 
-def slideshow(frames: Luma) -> float:
-    """Fraction of the time in which the clip is a still image, also one that is panned or zoomed. Needs two frames."""
-    gap = min(2, len(frames) - 1)
-    starts = evenly(np.arange(len(frames) - gap), 4)
-
-    def change(first: int, apart: int) -> float:
-        return _unexplained(cv2.pyrDown(frames[first]), cv2.pyrDown(frames[first + apart]))
-
-    def is_still(start: int) -> bool:
-        if change(start, gap) >= _STILL_LEVELS:
-            return False
-        # Clouds, or a person who stands still, change too little in a second.
-        longer = min(_SLOW_GAP, len(frames) - 1)
-        return not _STILL_LEVELS <= change(min(start, len(frames) - 1 - longer), longer) < _NEW_SLIDE_LEVELS
-
-    return float(np.mean([is_still(start) for start in starts]))
-
-
 def _histogram(image: Luma, mask: Luma | None = None) -> NDArray[np.float32]:
     fractions: NDArray[np.float32] = cv2.calcHist([image], [0], mask, [256], [0, 256]).ravel() / image.size
     return fractions
@@ -83,14 +61,3 @@ def _top_slope(frame: Luma, x: int, y: int) -> float:
     height, width = frame.shape
     steeper = _histogram(cv2.absdiff(frame[y:, x:], frame[: height - y, : width - x]))[:0:-1].cumsum()
     return float(np.minimum(steeper / 0.005, 1).sum())
-
-
-def _unexplained(before: Luma, after: Luma) -> float:
-    """The largest local change, in levels, that neither a pan and zoom of the whole image nor noise explains."""
-    before = aligned(before, after, agreement=_STILL_AGREEMENT)
-    tolerance = cv2.morphologyEx(after, cv2.MORPH_GRADIENT, np.ones((3, 3), np.uint8)) // 5 + 2
-    return float(
-        cv2.blur(cv2.subtract(cv2.absdiff(before, after), tolerance).astype(np.float32), (11, 11))[4:-4, 4:-4].max(
-            initial=0
-        )
-    )

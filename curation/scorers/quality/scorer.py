@@ -50,9 +50,9 @@ class Quality(Revised):
             "slideshow",
             "number",
             "fraction of the time",
-            "a still image, also if panned or zoomed",
+            "a still image, also if panned, zoomed or relit; or only noise",
             "low",
-            words=Words("slideshow", high="slideshow"),
+            words=Words("slideshow", high="slideshow", about="how much of the time only a still image or noise shows"),
         ),
         Column(
             "shake",
@@ -119,6 +119,6 @@ class Quality(Revised):
         fraction = float(repeated.mean())
         is_whole_clip = len(seen.run) < MAX_RUN_FRAMES
         fps = repeats.true_fps(changes, rate_fps) if fraction and is_whole_clip else rate_fps
-        values |= {"slideshow": quality.slideshow(frames), "shake": round(scene.camera_path.shake(), 3)}
+        values |= {"slideshow": scene.stillness, "shake": round(scene.camera_path.shake(), 3)}
         stutter = repeats.stutter(changes if fps == rate_fps else changes[~repeated])
         return values | {"repeated_frames": fraction, "stutter": round(stutter, 4), "true_fps": fps}

@@ -64,24 +64,6 @@ def test_more_degradation_scores_worse(shot: tuple[str, int], score: str, degrad
     assert not passes(score, values[-1])
 
 
-@pytest.mark.parametrize("shot", SHOTS)
-def test_a_still_is_a_slideshow_even_when_panned_and_zoomed(shot: tuple[str, int]) -> None:
-    frames = luma(*shot)
-    assert quality.slideshow(frames) == 0
-    assert quality.slideshow(frames[[0] * 5]) == 1
-    assert quality.slideshow(np.stack([warped(frames[0], -7 * k, -2 * k, 1 + 0.02 * k) for k in range(5)])) == 1
-
-
-def test_a_slow_change_is_no_slideshow_but_a_new_part_of_a_slide_is() -> None:
-    frames = luma(*SHOTS[0])[[0] * 12]
-    frames[:, 100:180, 200:300] = 60
-    slow, slide = frames.copy(), frames.copy()
-    slow[:, 100:180, 200:300] += 2 * np.arange(12, dtype=np.uint8)[:, None, None]
-    slide[6:, 100:180, 200:300] = 200
-    assert passes("slideshow", quality.slideshow(slow))
-    assert not passes("slideshow", quality.slideshow(slide))
-
-
 @pytest.mark.parametrize("half", [np.s_[:, 144:], np.s_[:, :, 256:]])
 def test_two_videos_in_one_frame_are_a_split_screen(half: tuple[slice, ...]) -> None:
     first, second = (luma(*shot) for shot in SHOTS)
