@@ -40,7 +40,8 @@ def form_recipe(
     """
     family, usual = _recognized(str(model_and_loras(Path(start))[0]))
     task = task or usual.stage.task
-    takes_photos, takes_text = family != "svd", family != "svd" or task == "text_to_video"
+    takes_photos = takes_fp8 = family != "svd"
+    takes_text = family != "svd" or task == "text_to_video"
     if dataset is None and not takes_photos:
         raise ConfigError("Stable Video Diffusion does not train on photos; choose a model of Wan, or add videos")
     if dataset is None:
@@ -52,11 +53,11 @@ def form_recipe(
     if lora is not None:
         choices["lora"] = model_and_loras(Path(lora))[1] or lora  # a run's step brings its other expert's
     made = fine_tune(dataset, start, task=task, photos=photos if takes_photos else (), **choices)
-    text = _with_keys(made.text, keys)
+    text = _with_keys(made.text, keys._replace(fp8=keys.fp8 and takes_fp8))
     stage = parse_config(text, "run file").stages[0]
     values = {name: getattr(stage, name) for name in ("task", "steps", "width", "height", "frames", "learning_rate")}
     values |= {"rank": stage.lora and stage.lora.rank, "tasks": list(usual.tasks)}
-    values |= {"takes_text": takes_text, "takes_photos": takes_photos}
+    values |= {"takes_text": takes_text, "takes_photos": takes_photos, "takes_fp8": takes_fp8}
     return {"text": text, "notes": made.notes, "values": values}
 
 

@@ -108,6 +108,7 @@ class RecipeValues(BaseModel):
     tasks: list[str]
     takes_text: bool
     takes_photos: bool
+    takes_fp8: bool
     steps: int
     width: int
     height: int

@@ -53,6 +53,8 @@ function showValues(values) {
   task.replaceChildren(...values.tasks.map(each => new Option(TASKS[each], each, false, each === values.task)));
   for (const field of [steps, frames, rank, learning_rate]) field.placeholder = values[field.id] ?? "";
   size.placeholder = `${values.width} × ${values.height}`;
+  weights.querySelector("[value=fp8]").disabled = !values.takes_fp8;
+  if (weights.value === "fp8" && !values.takes_fp8) weights.value = "lora";
   takes = {text: values.takes_text, photos: values.takes_photos};
   showFields();
 }

@@ -109,7 +109,7 @@ def test_every_field_of_the_form_reaches_a_run_that_can_be_queued(service: Servi
 
 def test_fields_that_a_model_has_no_use_for_are_left_out_and_named(service: Service) -> None:
     add_photo(service, "a.jpg", "red", "corpus")
-    made = form(service, "svd", photos=True, trigger_word="ohwx", prompts=["a dog"]).json()
+    made = form(service, "svd", photos=True, fp8=True, trigger_word="ohwx", prompts=["a dog"]).json()
     assert (made["values"]["takes_text"], made["values"]["takes_photos"]) == (False, False)
     assert made["run_file"] == recipe(service).json()["run_file"]
     refused(form(service, "svd", task="text_to_video"), 422, "is a model for image-to-video")
