@@ -85,7 +85,7 @@ def _in_words(plan: Deletion, root: str) -> dict[str, list[str]]:
         short = place.removeprefix(f"{root}/").removeprefix(f"{root.rpartition('/')[0]}/")
         return without_secrets(f"{what} ({short})")
 
-    goes = [f"its {clip_count(plan.clips)} ({clock(plan.seconds)}), from the dataset, its decisions and its shards"]
+    goes = [f"{clip_count(plan.clips)} of the dataset, {clock(plan.seconds)} in all"]
     goes += [sentence(trace.place, trace.what) for trace in plan.deleted]
     remains = [sentence(trace.place, trace.what) for trace in plan.remaining]
     remains += [sentence(uri, f"another video, with {clip_count(n)} like these") for uri, n in plan.similar.items()]

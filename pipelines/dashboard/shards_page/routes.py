@@ -8,13 +8,15 @@ from functools import partial
 from typing import Any, Literal
 
 from fastapi import APIRouter, HTTPException, Request
-from fastapi.responses import HTMLResponse
+from fastapi.responses import HTMLResponse, Response
 from pydantic import BaseModel
 
+from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from curation.url_secrets import public
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.words.formatting import size
+from pipelines.dashboard._archive import all_files, tar_of
 from pipelines.dashboard._browse_routes import _check_may_change
 from pipelines.dashboard._opened import opened_dataset
 from pipelines.dashboard._outdated import outdated_notice
@@ -124,6 +126,16 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
             "videos": videos,
             "mayChange": request.scope.get("may_change", True),
         }
+
+    @router.get("/archive")
+    def archive(name: str, export: str) -> Response:
+        """The newest version."""
+        with opened(name) as data:
+            versions = Versions(data.dataset.storage, check_name(export))
+            if versions.newest() is None:
+                raise HTTPException(409, f"the shards of {export} are not written to their end; write them first")
+            storage = Storage(data.dataset.storage.url(versions.export))
+            return tar_of(storage, f"{name}-{export}", all_files(storage))
 
     @router.get("/task")
     def task(name: str) -> dict[str, Any]:

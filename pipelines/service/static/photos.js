@@ -14,6 +14,6 @@ gallery.onclick = async ({target}) => {
   target.parentElement.remove();
   const choice = document.getElementById("photos"), left = gallery.querySelectorAll("figure").length;
   choice.checked &&= left > 0;
-  choice.nextElementSibling.textContent = `${left} uploaded photo${left === 1 ? "" : "s"}`;
+  choice.nextElementSibling.textContent = `Train on ${left} uploaded photo${left === 1 ? "" : "s"}`;
   choice.dispatchEvent(new Event("change", {bubbles: true}));
 };

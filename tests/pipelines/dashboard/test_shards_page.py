@@ -1,8 +1,10 @@
 """The page of a dataset's shards."""
 
+import io
 import json
 import re
 import shutil
+import tarfile
 import threading
 import time
 from collections.abc import Iterator
@@ -209,3 +211,12 @@ def test_one_page_at_a_time_writes_an_export_and_can_stop_it(address, out, monke
     while "running" in (status := httpx.get(f"{link}/task").json()):
         pass
     assert "was stopped" in status["message"]
+
+
+def test_the_newest_shards_are_downloaded_once_they_are_written(address, out):
+    link, folder = f"{address}/d/{out.name}/shards/archive?export=default", out / "shards/default"
+    assert httpx.get(link).status_code == 409
+    export(str(out), "default")
+    with tarfile.open(fileobj=io.BytesIO(httpx.get(link).content)) as tar:
+        found = {each.name.partition("/")[2]: tar.extractfile(each).read() for each in tar}
+    assert found == {path.name: path.read_bytes() for path in folder.iterdir()}

@@ -41,7 +41,7 @@ def test_the_dialog_says_what_goes_and_what_remains_and_asks_once(one_browser: B
         with watched(context.new_page(), address) as page:
             page.goto(f"{address}/d/data/browse?clip={clip.clip_id}")
             page.get_by_role("button", name="Take down").click()
-            expect(page.locator("#takedown-goes")).to_contain_text("from the dataset, its decisions and its shards")
+            expect(page.locator("#takedown-goes")).to_contain_text("of the dataset")
             expect(page.locator("#takedown-remains")).to_contain_text("the source file")
             page.get_by_role("button", name="Cancel").click()
             assert videos_of(dataset) == before
