@@ -4,7 +4,6 @@ That is a logistic regression on the `cues` of a region. tests/benchmarks/scores
 that the network was not trained on.
 """
 
-import functools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -14,8 +13,7 @@ from numpy.typing import NDArray
 
 from curation.scorers.overlays._network import CELL_PX
 from curation.scorers.overlays._planes import Edges
-from curation.scorers.overlays._repair import CERTAIN
-from curation.scorers.overlays._temporal_cues import changes_alone, detail_of, is_fixed_camera, is_in_other_shots, moves
+from curation.scorers.overlays._temporal_cues import changes_alone, detail_of, is_fixed_camera, moves
 from curation.scorers.overlays.bars import Box, Luma
 
 FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
@@ -28,7 +26,6 @@ WEIGHTS = {
     "text": 1.31,
     "lasting_text": 0.46,
     "changing_text": 1.5,
-    "text_in_other_shots": 2.0,
     "moving": -1.3,
     "faint_line": 5.2,
     "shared_mark": 2.5,
@@ -80,10 +77,9 @@ def find_regions(
     shared: Edges | None,
     picture: Box,
     find_text: FindText,
-    source_frames: Luma | None,
     fixed: Sequence[Region] = (),
 ) -> list[Region]:
-    """`masks` cover `picture` in each of the frames. `shared` and `source_frames`: see `SourceLayout`.
+    """`masks` cover `picture` in each of the frames. `shared`: see `SourceLayout`.
 
     The source's `fixed` overlays that these frames show are not judged again, so all its shots agree on them.
     """
@@ -124,10 +120,6 @@ def find_regions(
         cues["corner_text"] = is_text and _is_in_corner(whole, picture)
         cues["moving"] = moves(whole, int(peaks.argmax()), frames, picture)
         cues["changing_text"] = bool(lines) and changes_alone(whole, frame, frames, picture)
-        # Reading other frames is slow, and only a doubtful text needs it.
-        if source_frames is not None and is_text and _probability(cues) < CERTAIN:
-            read_here = functools.partial(_lines, box=whole, picture=picture, find_text=find_text)
-            cues["text_in_other_shots"] = is_in_other_shots(whole, frame, source_frames, picture, read_here)
         is_faint = peaks.max() < _OUTLINE or cues["shared_mark"]
         shown = np.ones(len(frames), bool) if is_faint else _shown(whole.of(frames), peaks)
         clearest = None if is_faint or cues["faint_line"] else int(peaks.argmax())

@@ -1,4 +1,4 @@
-"""A second look at a possible overlay: what moves with its surroundings, or is passed in front, is in the scene.
+"""A second look at a possible overlay: what moves with its surroundings is in the scene.
 
 After a small move, a sign is found again in the searched frames. What moves further or turns is tracked through the
 tiny copies of all frames.
@@ -12,7 +12,6 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.overlays._occlusion import is_passed_in_front
 from curation.scorers.overlays._regions import Region
 from curation.scorers.overlays._repair import POSSIBLE
 from curation.scorers.overlays._temporal_cues import detail_of
@@ -51,8 +50,7 @@ class SceneMotion:
         def is_scenery(region: Region) -> bool:
             if region.clearest is None or not POSSIBLE <= region.probability < _BEYOND_DOUBT:
                 return False
-            at = int(places[region.clearest])
-            return self.carries(region.box, at) or is_passed_in_front(region.box, self.frames, at)
+            return self.carries(region.box, int(places[region.clearest]))
 
         return [region for region in regions if not is_scenery(region)]
 

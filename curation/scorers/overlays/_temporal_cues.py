@@ -1,7 +1,6 @@
-"""An overlay stays in its place, changes while the scene does not, and shows in other shots too."""
+"""An overlay stays in its place, and changes while the scene does not."""
 
-import itertools
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable
 
 import cv2
 import numpy as np
@@ -17,11 +16,8 @@ _MOVED = 0.3  # of the tracked frames
 _CHANGE_LEVELS = 30
 _LEAST_CHANGE = 0.08  # of a text's pixels
 _TIMES_THE_SCENE = 4  # what moves in the scene changes its surroundings too
-_THUMBNAIL = (16, 16)
-_SAME_SCENE = 0.5  # correlation of thumbnails
 _MARK_PX = 8  # around a region or beside a bar, which may belong to it
 _SAME_SCENERY = 0.35  # correlation of detail; tuning videos with faint marks stay below 0.15
-_READ_FRAMES, _ENOUGH_FRAMES = 4, 2  # of other shots
 
 
 def moves(box: Box, number: int, frames: Luma, picture: Box) -> bool:
@@ -59,29 +55,7 @@ def is_fixed_camera(frames: Luma, shared: Edges | None, picture: Box, boxes: Ite
     return bool((first * lasting).sum() > _SAME_SCENERY * np.linalg.norm(first) * np.linalg.norm(lasting))
 
 
-def is_in_other_shots(
-    box: Box, frame: Luma, source_frames: Luma, picture: Box, read_lines: Callable[[Luma], Sequence[Box]]
-) -> bool:
-    """Return whether scenes other than that of `frame` have a line of text at the height of the box.
-
-    Args:
-        read_lines: finds the lines that overlap the box in a frame.
-    """
-
-    def has_line(other: Luma) -> bool:
-        return any(box.top < (line.top + line.bottom) / 2 < box.bottom for line in read_lines(other))
-
-    is_other = [_likeness(picture.of(frame), picture.of(each)) < _SAME_SCENE for each in source_frames]
-    with_line = filter(has_line, evenly(source_frames[is_other], _READ_FRAMES))
-    return len(list(itertools.islice(with_line, _ENOUGH_FRAMES))) == _ENOUGH_FRAMES
-
-
 def detail_of(image: Luma) -> NDArray[np.float32]:
     """Return the image's difference from its blurred copy."""
     levels = image.astype(np.float32)
     return np.asarray(levels - cv2.blur(levels, (5, 5)), np.float32)
-
-
-def _likeness(first: Luma, second: Luma) -> float:
-    one, other = (cv2.resize(image, _THUMBNAIL, interpolation=cv2.INTER_AREA) for image in (first, second))
-    return float(cv2.matchTemplate(one, other, cv2.TM_CCOEFF_NORMED).item())

@@ -124,8 +124,8 @@ class OverlaySearch:
         timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
         frames, timeline = searched_frames(frames, timeline, clip)
         shared = source.shared if source else None
-        others, fixed = (source.frames, self._fixed_in(source)) if source else (None, [])
-        prediction, regions = self.look(frames, shared, picture, range(len(frames)), others, fixed)
+        fixed = self._fixed_in(source) if source else []
+        prediction, regions = self.look(frames, shared, picture, range(len(frames)), fixed=fixed)
         run, button = clip.run if clip else None, partial(self._button_in, source)
         view = View(frames, picture, timeline, run, prediction, regions, known, self._read_text, button)
         return self._repair(view, find_overlays(view), with_flawed_frames(view), shared, size_px)
@@ -179,13 +179,16 @@ class OverlaySearch:
         source_frames: Luma | None = None,
         fixed: Sequence[Region] = (),
     ) -> tuple[Prediction, list[Region]]:
-        """Return what the network sees in this part of the frames with these numbers, and its regions."""
+        """Return what the network sees in this part of the frames with these numbers, and its regions.
+
+        `source_frames` is accepted for released programs, and has no effect.
+        """
         size = size_for(box.width, box.height)
         resized = np.stack([cv2.resize(frame, size) for frame in box.of(frames)])
         planes = Planes(resized, None if shared is None else cv2.resize(box.of(shared), size))
         seen = self._network.predict([planes.of_frame(number) for number in numbers])
         shown = frames[list(numbers)]
-        return seen, find_regions(seen.overlay, shown, shared, box, self._find_text, source_frames, fixed)
+        return seen, find_regions(seen.overlay, shown, shared, box, self._find_text, fixed)
 
     def _find_fixed(self, source: SourceLayout) -> list[Region]:
         """Return the certain overlays that different shots of a source have in the same place."""

@@ -78,7 +78,7 @@ class Overlays(BuiltIn):
     needs_luma = True
     needs = ("picture_area",)
     only_with_role = "text"
-    version = 11
+    version = 12
     columns = (
         Column(
             "crop_area",

@@ -67,7 +67,6 @@ RULES = {
     "changing text in regions": [Switch(ChangingText, "in_regions", _returning([]))],
     "sudden changes": [Switch(ChangingText, "at_sudden_changes", _returning([]))],
     "moves with the scene": [Switch(_scene_motion.SceneMotion, "carries", _returning(False))],
-    "passed in front": [Switch(_scene_motion, "is_passed_in_front", _returning(False))],
     "fixed camera": [Switch(_regions, "is_fixed_camera", _returning(False))],
     "wide faint lines": [Switch(_regions, "_wide_lines", _returning([]))],
     "marks that shots share": [Switch(_regions, "_shared_marks", _returning([]))],

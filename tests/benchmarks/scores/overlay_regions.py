@@ -61,7 +61,7 @@ def labelled_regions(
         unknown = [Box(*(scale * box).round()) for box in clip.get("unknown", ())]
         labelled = Box(*(scale * clip.get("inside_bars", clean_labels.WHOLE)).round())
         picture = inside_bars(shown, layout.picture)
-        _, regions = search.look(shown, layout.shared, picture, range(len(shown)), layout.frames)
+        _, regions = search.look(shown, layout.shared, picture, range(len(shown)))
         for region in regions:
             if not _meets(region.box, [labelled]):  # text on the bars has no labels
                 continue

@@ -91,7 +91,7 @@ def test_before_a_fixed_camera_only_what_the_network_is_sure_of_counts(is_fixed,
     masks = np.zeros((6, 36, 64), np.float32)
     masks[:, 28:32, 50:58] = peak
     for shared in (None, shared_edges(frames)):
-        found = find_regions(masks, frames, shared, FRAME, lambda image: [], None)
+        found = find_regions(masks, frames, shared, FRAME, lambda image: [])
         assert sum(region.box.within(label).area > 0 for region in found) == regions
 
 
@@ -123,26 +123,11 @@ def test_a_tilted_screen_lacks_the_outline_of_an_inset_or_a_split_screen():
     assert not has_straight_outline(np.stack([cv2.warpAffine(frame, tilt, (512, 288)) for frame in window]), [box])
 
 
-@pytest.mark.parametrize("kind", ["a sign", "a title", "a blinking title"])
-def test_only_text_that_something_passes_in_front_of_is_scenery(kind):
-    frames = luma(*SHOTS[0])[:1].repeat(7, axis=0) // 2
-    passer_by = 130 + luma(*SHOTS[1])[0, :, :64] // 4
-    for number, frame in enumerate(frames):
-        if kind == "a sign":
-            write(frame[None], "OPEN DAILY", 200, 150)
-        frame[:, 10 + 70 * number : 74 + 70 * number] = passer_by
-        if kind == "a title" or (kind == "a blinking title" and number != 3):
-            write(frame[None], "OPEN DAILY", 200, 150)
-    motion = SceneMotion(frames, np.arange(7), frames[:, ::4, ::4].copy())
-    doubtful = Region(Box(196, 132, 312, 156), {"text": 1}, np.ones(7, bool), clearest=0)
-    assert len(motion.without_scenery([doubtful], np.arange(7))) == (0 if kind == "a sign" else 1)
-
-
 @pytest.mark.parametrize(("radius", "is_mark"), [(25, True), (90, False)])
 def test_the_rim_of_a_cup_is_too_large_for_a_letter(radius, is_mark):
     def as_one_letter(image):
         return [cv2.findNonZero(cv2.Canny(image, 50, 100))]
 
     frames = cv2.circle(np.full((288, 512), 180, np.uint8), (256, 144), radius, 90, 3)[None].repeat(6, axis=0)
-    found = find_regions(np.zeros((6, 36, 64), np.float32), frames, shared_edges(frames), FRAME, as_one_letter, None)
+    found = find_regions(np.zeros((6, 36, 64), np.float32), frames, shared_edges(frames), FRAME, as_one_letter)
     assert any(region.probability > 0.6 for region in found) == is_mark

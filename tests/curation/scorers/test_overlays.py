@@ -242,7 +242,7 @@ def test_a_brief_title_over_a_face_does_not_let_the_crop_cut_it(monkeypatch: pyt
     logo = Region(Box(10, 10, 120, 40), {"faint_line": 2}, np.ones(8, bool))
     title = Region(Box(130, 0, 420, 280), {"faint_line": 2}, np.arange(8) == 0)
     monkeypatch.setattr(
-        OverlaySearch, "look", lambda self, frames, shared, box, *_: (seen, [logo, title] * (box == FRAME))
+        OverlaySearch, "look", lambda self, frames, shared, box, *_, **__: (seen, [logo, title] * (box == FRAME))
     )
     found = _search().search(frames, FRAME, None, Timeline(np.arange(8), np.arange(9.0), min_s=2))
     assert (found.frames, found.rectangle) == (range(1, 8), Box(123, 0, 512, 288))
@@ -268,18 +268,6 @@ def faint_caption() -> np.ndarray:
     """Return levels to add to a frame, so few that the network doubts them."""
     blank = np.zeros((288, 512), np.uint8)
     return cv2.putText(blank, "said the rabbit", (40, 262), cv2.FONT_HERSHEY_SIMPLEX, 0.7, 60, 2, cv2.LINE_AA)
-
-
-@pytest.mark.parametrize(("height", "is_likely"), [(262, True), (60, False)])
-def test_a_doubtful_text_is_a_caption_where_other_shots_have_theirs(height: int, is_likely: bool) -> None:
-    others = {0: "We rode all day", 40: "and then it rained", 85: "so we went home", 150: "to have some tea"}
-    shots = np.stack([luma("bikes.mp4", first)[0] for first in others])
-    for frame, text in zip(shots, others.values(), strict=True):
-        write(frame[None], text, 40, height, 0.7)
-    frames = luma(*SHOTS[0]).copy()
-    frames[1] = cv2.add(frames[1], faint_caption())
-    (caption,) = (each for each in findings(frames, source_layout(shots)).possible if each.box.bottom > 250)
-    assert (caption.probability > 0.6) == is_likely
 
 
 def test_a_doubtful_text_is_a_caption_if_it_comes_and_goes_while_the_scene_stays(monkeypatch) -> None:
