@@ -191,21 +191,25 @@ def main() -> None:
     parser = edit_sweep.options_parser(__doc__)
     parser.add_argument("--longest", type=float, default=25, help="seconds of a real video, but for difficult footage")
     options = parser.parse_args()
-    videos, helps, harms = Counter(), Counter(), Counter()
+    videos, changes, helps, harms = Counter(), Counter(), Counter(), Counter()
     with contextlib.ExitStack() as patches:
         ablation = Ablation(patches)
         for group, path, count in judged_videos(options.folder, options.work, options.every, options.longest):
             mistakes = {rule: count(rows) for rule, rows in ablation.results(path)}
             with_all = mistakes.pop(None)
             videos[group] += 1
+            changes.update(mistakes.keys())
             for rule, without in mistakes.items():
                 helps[rule, group] += without > with_all
                 harms[rule, group] += without < with_all
                 if without != with_all:
                     print(f"  {path.name}: {with_all} mistakes, and {without} without {rule}", flush=True)
     print(f"{videos['real']} real videos and {videos['edited']} edited shots")
-    rows = ([rule, *(each[rule, group] for group in ("real", "edited") for each in (helps, harms))] for rule in RULES)
-    print_table(["rule", "real: helps", "harms", "edited: helps", "harms"], rows)
+    rows = []
+    for rule in RULES:
+        counts = (each[rule, group] for group in ("real", "edited") for each in (helps, harms))
+        rows.append([rule, changes[rule], *counts])
+    print_table(["rule", "changes", "real: helps", "harms", "edited: helps", "harms"], rows)
 
 
 if __name__ == "__main__":
