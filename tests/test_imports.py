@@ -42,8 +42,8 @@ FOLDERS = {
 CATALOG = "words dataset tables transaction outputs rows decisions queries"
 """The same inside `pipelines.catalog`."""
 TRAINING = (
-    "_first_rank _groups run_file output_lock _output stage_data step family checkpoints launch reports stage "
-    "model_card export validation _captions run tools ray_launch"
+    "_first_rank _groups run_file output_lock _output stage_data step family checkpoints launch reports _adapters "
+    "stage model_card export validation _captions _checks run tools ray_launch"
 )
 """The same inside `model.training`."""
 OF_NO_MODEL = (

@@ -28,11 +28,11 @@ def encode_captions(config: TrainConfig, stage: StageConfig, family: Family, dat
         DataError: a caption cannot be read.
         OSError: the cache cannot be written.
     """
-    assert family.text_encoder is not None
+    assert family.cached_text_encoder is not None
     saving, dtype = config.saving, dtype_of(config.compute.frozen_precision)
     if most_texts(data) > config.compute.cached_captions:
         log.info("%s: more captions than compute.cached_captions, so the text encoder stays loaded", stage.name)
-        family.text_encoder.keep_on(ranks.device, dtype)
+        family.cached_text_encoder.keep_on(ranks.device, dtype)
         return
     prompts, sampled = [], []
     if saving.validate_every:
@@ -45,6 +45,6 @@ def encode_captions(config: TrainConfig, stage: StageConfig, family: Family, dat
         if zlib.crc32(text.encode(errors="replace")) % ranks.world == ranks.rank:
             mine.append(ClipText(clip, text))
     cache = CaptionCache(output_folder(config.output))
-    family.text_encoder.store(mine, cache, ranks.device, dtype)
+    family.cached_text_encoder.store(mine, cache, ranks.device, dtype)
     dist.barrier(ranks.control)
     cache.refresh()

@@ -83,11 +83,11 @@ class Family:
     """Whether frames are skipped or repeated to reach the stage's `fps`. For a model that is not told a clip's rate."""
     autoencoder: Any = None
     """What `train precompute` encodes with (model/data/latents.py). None: the family reads no precomputed latents."""
-    text_encoder: CachedTextEncoder | None = None
+    cached_text_encoder: CachedTextEncoder | None = None
     """Given all of a stage's captions before it trains. None: the family encodes them in its steps, or reads none."""
     negative_prompt: ClassVar[str] = ""
-    """What validation videos are guided away from by default, for the `text_encoder` to know beforehand."""
-    sigma_range: SigmaRange | None = None
+    """What validation videos are guided away from by default, for that encoder to know beforehand."""
+    expert_sigmas: SigmaRange | None = None
     """The noise levels that this network is for, if not all. The held-out loss is measured within them."""
 
     def __init__(self, network: nn.Module) -> None:
@@ -295,36 +295,6 @@ def starting_point(config: TrainConfig, stage: StageConfig, previous: Any) -> Fa
     """Return the model that a stage of this run begins with. Raises ConfigError."""
     check_model_files(config)
     return family_class(config.model.family).start(config, stage, previous)
-
-
-def starting_lora(family: Family, stage: StageConfig) -> Adapters | None:
-    """Return the LoRA that a stage starts from, if it names one. Raises ConfigError if that does not suit it."""
-    if stage.lora is None or not stage.lora.start:
-        return None
-    at = f"stage {stage.name}: lora.start"
-    try:
-        adapters = family.read_lora(Path(stage.lora.start))
-    except ValueError as error:
-        raise ConfigError(f"{at}: {error}") from error
-    if problem := adapters.why_not_for(family.network):
-        raise ConfigError(f"{at}: {problem}")
-    if adapters.rank > stage.lora.rank:
-        raise ConfigError(f"{at}: {adapters.file} has rank {adapters.rank}; raise lora.rank to that")
-    if stage.expert and adapters.expert not in (stage.expert, None):
-        raise ConfigError(f"{at}: {adapters.file} is for the expert {adapters.expert}, not for {stage.expert}")
-    return adapters
-
-
-def add_adapters(family: Family, stage: StageConfig, *, is_resumed: bool = False) -> None:
-    """Add the stage's LoRA to the network. A resumed stage no longer needs its `lora.start`. Raises ConfigError."""
-    assert stage.lora is not None
-    start = None if is_resumed else starting_lora(family, stage)
-    family.add_lora(stage.lora)
-    if start is not None:
-        try:
-            start.copy_into(family.network, stage.lora)
-        except ValueError as error:
-            raise ConfigError(f"stage {stage.name}: lora.start: {error}") from error
 
 
 def as_family(model: Any) -> Family:

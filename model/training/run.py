@@ -6,7 +6,7 @@ import gc
 import json
 import logging
 import weakref
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -20,23 +20,23 @@ from curation.runs.captions import caption_files_of
 from curation.runs.files import DATASETS
 from curation.stored_records import parse_record
 from model._device import available_memory
-from model.data.buckets import Bucket
 from model.data.faults import is_passing
 from model.data.origins import note_in_datasets, removed_clips
 from model.data.shards import DataError
-from model.data.table import SampleTable
+from model.training._adapters import starting_lora
 from model.training._captions import encode_captions
+from model.training._checks import check_resumable, settings_like
+from model.training._checks import check_trainable as check_trainable
+from model.training._checks import checked_data as checked_data
+from model.training._checks import checked_layout as checked_layout
+from model.training._checks import memory_of as memory_of
+from model.training._checks import stage_folder as stage_folder
+from model.training._checks import too_large as too_large
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder, is_there, output_folder, read_file, remove_files, write_file
-from model.training.checkpoints.manifest import (
-    RETUNED,
-    Manifest,
-    compare_settings,
-    newest_manifest,
-)
-from model.training.checkpoints.results import UNFINISHED, is_finished, keep_model, load_result, origin_settings
+from model.training.checkpoints.results import UNFINISHED, is_finished, keep_model, load_result
 from model.training.export import LORA, MODEL, SavedSteps, export_stage
-from model.training.family import Family, as_family, family_class, starting_lora, starting_point
+from model.training.family import Family, family_class, starting_point
 from model.training.launch.attempt import Attempt, launch_id
 from model.training.launch.compiler_faults import why_not_compile
 from model.training.launch.failures import ValidationFailed
@@ -49,17 +49,14 @@ from model.training.output_lock import own_output
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.weights_and_biases import check_wandb
-from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, compute_of, data_of
+from model.training.run_file.config import StageConfig, TrainConfig, compute_of
 from model.training.run_file.config_file import ConfigError, check_ranks, render
-from model.training.stage import ClipsRemoved, StageTrainer, run_settings
-from model.training.stage_data.latents_check import check_autoencoder
+from model.training.stage import ClipsRemoved, StageTrainer
 from model.training.stage_data.run_data import DataWatch, RunData
-from model.training.stage_data.samples import ACCURATE_COLORS, RESAMPLES, StageData, stage_data, unused_data
-from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, forget_clips, held_out_shards
-from model.training.step.costs import MemoryEstimate
+from model.training.stage_data.samples import StageData
+from model.training.stage_data.stage_shards import forget_clips
 from model.training.step.hardware import Hardware
-from model.training.step.layout import Footprint, Layout, choose_layout
-from model.training.step.ways_to_fit import ways_to_fit
+from model.training.step.layout import Footprint, Layout
 from model.training.validation import Validation, clips_to_sample
 
 log = logging.getLogger("clipmill.train")
@@ -174,13 +171,6 @@ def _holding_data(config: TrainConfig, ranks: Ranks, attempt: Attempt) -> Iterat
             with suppress(OSError):  # the refusal is what the user needs to know
                 data.undo_hold()
         raise
-
-
-def _pinned_data(config: TrainConfig, stage: StageConfig) -> tuple[DataConfig, list[str]]:
-    """Return a stage's data and the run's held-out shards, in the versions that the run reads."""
-    run_data = RunData(config.output)
-    alone = run_data.pinned(replace(config, stages=(stage,)))
-    return data_of(alone.data, alone.stages[0]), held_out_shards(run_data.pinned(config))
 
 
 def _train_stage(
@@ -300,26 +290,7 @@ def is_done(config: TrainConfig, number: int) -> bool:
     """
     stage, folder = config.stages[number - 1], stage_folder(config, number)
     later = [stage_folder(config, each + 1) for each in range(number, len(config.stages))]
-    return is_finished(stage, folder, later, partial(_settings_like, config, stage, folder), config.model.family)
-
-
-def _settings_like(
-    config: TrainConfig, stage: StageConfig, folder: Folder, manifest: Manifest | None
-) -> dict[str, Any]:
-    """Return the run file's settings, to be compared with a manifest's. Without one, the data is left out."""
-    of_data: dict[str, Any] = {}
-    if manifest is not None:
-        data, held_out = _pinned_data(config, stage)
-        shards = StageShards.open(data, replace(stage, data=None), held_out)
-        of_data = shards.settings_to_compare(manifest.settings, folder)
-    return run_settings(config, stage, of_data) | origin_settings(config, stage, folder)
-
-
-def _check_resumable(config: TrainConfig, stage: StageConfig, folder: Folder) -> None:
-    """Refuse a checkpoint of another configuration before captions are encoded for it. Raises CheckpointProblem."""
-    if (manifest := newest_manifest(folder / "checkpoints")) is not None:
-        now = _settings_like(config, stage, folder, manifest)
-        compare_settings(manifest, {key: now[key] for key in now.keys() - RETUNED}, folder / "checkpoints")
+    return is_finished(stage, folder, later, partial(settings_like, config, stage, folder), config.model.family)
 
 
 def prepare(
@@ -378,9 +349,9 @@ def prepare(
         layout = layout.smaller() or layout
     log.log(logging.WARNING if below or shrinks else logging.INFO, "%s: layout: %s", stage.name, layout)
     log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, layout.memory, free / 2**30, ranks.device)
-    if model.text_encoder is not None:
+    if model.cached_text_encoder is not None:
         attempt.watch.mark("encoding captions")
-        on_first_rank(partial(_check_resumable, config, stage, folder), ranks.control)
+        on_first_rank(partial(check_resumable, config, stage, folder), ranks.control)
         before_encoding(data)
         encode_captions(config, stage, model, data, ranks)
         torch.cuda.empty_cache()
@@ -399,18 +370,6 @@ def _hardware(config: TrainConfig, ranks: Ranks, free: int) -> Hardware:
     return Hardware.of(ranks, free, peak_tflops(ranks.device, config.saving.peak_tflops))
 
 
-def checked_layout(
-    config: TrainConfig, stage: StageConfig, model: Any, hardware: Hardware, buckets: Sequence[Bucket] = ()
-) -> Layout:
-    """Return the stage's layout for the buckets that have samples. Raises ConfigError if not even the smallest fits."""
-    family = as_family(model)
-    layout = choose_layout(config, family.costs(stage, buckets), hardware)
-    if layout.memory.total > hardware.memory:
-        refusal = too_large(stage, layout.memory, hardware.memory, config)
-        raise ConfigError(f"{refusal} {ways_to_fit(layout, family.costs, family.size_multiple)}")
-    return layout
-
-
 def _check_later(config: TrainConfig, number: int, model: Family, ranks: Ranks, free: int) -> None:
     """Refuse now what would stop a stage behind number `number`, after all the training before it.
 
@@ -422,62 +381,9 @@ def _check_later(config: TrainConfig, number: int, model: Family, ranks: Ranks, 
     hardware = _hardware(config, ranks, free)
     for stage in config.stages[number:]:
         check_ranks(config, stage, ranks.world)
-        starting_lora(model, stage)
+        starting_lora(model, stage, stage_folder(config, config.stages.index(stage) + 1))
         buckets = checked_data(config, stage, model).buckets
         checked_layout(config, stage, model, hardware, buckets)  # its network has at most a few more inputs
-
-
-def checked_data(config: TrainConfig, stage: StageConfig, model: Any) -> StageData:
-    """A stage's data, and that of its validation. Raises ConfigError or DataError that name the stage."""
-    family, began = as_family(model), _settings_begun_with(config, stage)
-    try:
-        pinned, held_out = _pinned_data(config, stage)
-        data = stage_data(
-            pinned, replace(stage, data=None), seed=config.seed, size_multiple=family.size_multiple,
-            held_out=held_out, keep_overlap=began is not None and began.get(HELD_OUT) is None,
-            keep_validation_side=began is not None and VALIDATION_SIDE not in began,
-            accurate_colors=began is None or ACCURATE_COLORS in began, motion=family.needs_motion,
-            resample=family.resamples and (began is None or RESAMPLES in began),
-        )  # fmt: skip
-        if stage.name == config.stages[0].name:
-            data.warnings += unused_data(config)
-        others = [data.held_out, clips_to_sample(config.data, stage, data) if config.saving.validate_every else None]
-        tables = {data.table, data.pictures, *(each.table for each in others if each is not None)}
-        check_autoencoder(SampleTable.joined(sorted(tables, key=lambda table: table.urls)), family.autoencoder)
-    except ValueError as error:
-        raise ConfigError(f"stage {stage.name}: {error}") from error
-    except DataError as error:
-        raise DataError(f"stage {stage.name}: {error}") from error
-    return data
-
-
-def _settings_begun_with(config: TrainConfig, stage: StageConfig) -> Mapping[str, Any] | None:
-    """The settings of the stage's checkpoint, if it has one. Earlier releases left out fewer clips."""
-    if stage not in config.stages:
-        return None
-    folder = stage_folder(config, config.stages.index(stage) + 1) / "checkpoints"
-    manifest = newest_manifest(folder)
-    return manifest.settings if manifest else None
-
-
-def check_trainable(stage: StageConfig, model: Any) -> None:
-    """Refuse a stage that trains nothing, or that the model's family cannot train. Raises ConfigError."""
-    as_family(model).check([stage])
-
-
-def memory_of(config: TrainConfig, stage: StageConfig, model: Any, ranks: int) -> MemoryEstimate:
-    """The memory one rank needs for a stage, with the defaults of the keys that are `auto`."""
-    return as_family(model).costs(stage).memory(compute_of(config.compute, stage), ranks)
-
-
-def too_large(stage: StageConfig, estimate: MemoryEstimate, free: int, config: TrainConfig) -> str:
-    """Say that a stage does not fit."""
-    return f"stage {stage.name} cannot fit: about {estimate} per rank, but {free / 2**30:.1f} GiB are available."
-
-
-def stage_folder(config: TrainConfig, number: int) -> Folder:
-    """`OUTPUT/02-video-256`, stages counted from 1."""
-    return output_folder(config.output) / f"{number:02d}-{config.stages[number - 1].name}"
 
 
 def _result(config: TrainConfig, number: int) -> Folder:

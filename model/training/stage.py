@@ -20,6 +20,7 @@ from curation.plural import plural
 from model.data.loader import load_batches
 from model.data.order import micro_batches
 from model.data.sample import TrainingSample
+from model.training._adapters import add_adapters, shrink_frozen
 from model.training._first_rank import on_first_rank
 from model.training._output import Folder
 from model.training.checkpoints.checkpoint import (
@@ -28,13 +29,12 @@ from model.training.checkpoints.checkpoint import (
     Manifest,
     compare_settings,
     losses_by_step,
-    steps_in,
 )
 from model.training.checkpoints.manifest import TIMED
 from model.training.checkpoints.model_files import WEIGHTS
 from model.training.checkpoints.results import origin_settings
 from model.training.checkpoints.schedule import SaveSchedule
-from model.training.family import add_adapters, as_family
+from model.training.family import as_family
 from model.training.launch.attempt import Attempt
 from model.training.launch.compiler_faults import naming_compiler_failures
 from model.training.launch.failures import Interrupted, NonFiniteLoss, TooManyBadUpdates, ValidationFailed, is_permanent
@@ -52,9 +52,7 @@ from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.step.adamw import ExactAdamW, ShardedAdamW
 from model.training.step.bad_updates import BadUpdates, name_suspects, suspect_samples, write_suspects
-from model.training.step.costs import stores_fp8
 from model.training.step.ema import Ema
-from model.training.step.encoding import dtype_of
 from model.training.step.exchange import Exchange
 from model.training.step.gradients import Gradients
 from model.training.step.layout import Layout
@@ -125,17 +123,8 @@ class StageTrainer:
         """Add the adapters, or freeze what the stage does not train."""
         stage, network = self.stage, self.family.network
         if stage.lora is not None:
-            find_steps = partial(steps_in, self.folder / "checkpoints")
-            is_resumed = bool(stage.lora.start and on_first_rank(find_steps, self.ranks.control))
-            with torch.random.fork_rng(devices=[]):  # the same fresh adapter on every rank
-                torch.manual_seed(self.config.seed)
-                add_adapters(self.family, stage, is_resumed=is_resumed)
-            if stores_fp8(self.config.compute, stage, self.ranks.world):
-                self.family.store_in_fp8(dtype_of(self.config.compute.precision))
-            if self.config.compute.precision == "bf16":  # frozen weights are only ever read in bf16, and not exported
-                for parameter in network.parameters():
-                    if not parameter.requires_grad and parameter.element_size() > 1:
-                        parameter.data = parameter.data.bfloat16()
+            add_adapters(self.family, stage, self.folder, self.config.seed)
+            shrink_frozen(self.family, self.config, stage, self.ranks.world)
         else:
             for name, parameter in network.named_parameters():
                 parameter.requires_grad_(self.family.is_trained(stage, name))

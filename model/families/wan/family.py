@@ -62,8 +62,8 @@ class Wan(Family):
     def __init__(self, model: WanModel) -> None:
         super().__init__(model.transformer.train())
         self._model, self.autoencoder, self.size_multiple = model, model.autoencoder, model.size_multiple
-        self.text_encoder, self._captions = model.prompts, 0
-        self.sigma_range = model.experts.sigma_range if model.experts else None
+        self.cached_text_encoder, self._captions = model.prompts, 0
+        self.expert_sigmas = model.experts.sigma_range if model.experts else None
         self.network.register_forward_pre_hook(_cast_inputs, with_kwargs=True)
 
     @classmethod

@@ -140,7 +140,7 @@ class HeldOutLoss:
 
     def _sigma(self, band: int, sample: TrainingSample) -> float:
         quantile = (band + STREAMS.draws(Purpose.SIGMA, sample.ordinal).uniform(_EDGE, 1 - _EDGE)) / BANDS
-        return sigma_at(quantile, self._stage, self._family.sigma_range)
+        return sigma_at(quantile, self._stage, self._family.expert_sigmas)
 
     def _gathered(self, mine: Any) -> list[Any]:
         everyone: list[Any] = [None] * self._ranks.world

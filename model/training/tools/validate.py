@@ -11,8 +11,8 @@ from curation.machine import cpu_count
 from curation.plural import agreeing, plural
 from model._device import available_memory, default_device
 from model.data.shards import DataError
-from model.training.checkpoints.manifest import steps_in
-from model.training.family import Family, add_adapters, starting_point
+from model.training._adapters import add_adapters
+from model.training.family import Family, starting_point
 from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.weights_and_biases import check_wandb
@@ -103,7 +103,7 @@ def validate(
         if stage.lora is None:
             previous = model
         elif stage.lora.start:
-            add_adapters(model, stage, is_resumed=bool(steps_in(stage_folder(config, number) / "checkpoints")))
+            add_adapters(model, stage, stage_folder(config, number), config.seed)
     if warning := space_warning(config, written):
         yield warning
 
