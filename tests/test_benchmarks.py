@@ -108,6 +108,7 @@ SMOKE_RUNS = {
     "training_feed process DATASET/shards/default --clips 1": "in the training process",
     "training_feed bf16 DATASET/shards/default --clips 1": "| bf16 |",
     "unet --frames 2 --height 8 --width 8 --repeats 1 --dtype fp32 --tokens 1": "fp32",
+    "wan_conditioning work": "| A14B for images, low noise |",
     "wan_peer work --heads 1 --blocks 1 --frames 5 --side 32 --steps 1": "| Clipmill, defaults |",
 }
 # The role and implementation of the models that `make models` does not fetch.
