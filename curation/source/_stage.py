@@ -1,8 +1,8 @@
 """One source, from its file to finished clips: identity, probe, cuts, plan, clips, motion, camera label, thumbnails.
 
-These steps share one decode. The whole video is never in memory: clips come out in groups (segments) bounded in
-bytes and in number, and frames are asked for a few clips at a time. Whatever is wrong with a source ends in its row of
-`sources/`; nothing but a mistake in this program raises.
+Shot detection and the scores share one decode, and cutting the clips reads the video again. The whole video is never in
+memory: clips come out in groups (segments) bounded in bytes and in number, and frames are asked for a few clips at a
+time. Whatever is wrong with a source ends in its row of `sources/`; nothing but a mistake in this program raises.
 
 A long video is split into ranges of frames; a short one has one range. The stage finds the cuts of each range, plans
 all clips, and then makes the clips of each range.
