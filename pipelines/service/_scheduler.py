@@ -206,7 +206,7 @@ class Scheduler:
         if sample.started is None or time.time() - datetime.fromisoformat(sample.started).timestamp() <= most_s:
             return sample
         with self._store.lock:
-            said = f"stopped at the limit of {most_s / 60:g} minutes"
+            said = f"stopped at the limit of {plural(round(most_s / 60), 'minute')}"
             sample = self._store.records.get(sample.id, sample).but(wanted="stop", message=said)
             self._store.write(sample)
         return sample

@@ -122,7 +122,7 @@ async function submit(event) {
   try {
     if (takes === "image" && !image) throw new Error("Choose or drop an image first.");
     const steps = chosenSteps();
-    if (!steps.length || steps.length > Number(panel.dataset.mostSteps)) throw new Error(`Choose 1 to ${panel.dataset.mostSteps} steps.`);
+    if (!steps.length || steps.length > Number(panel.dataset.mostSteps)) throw new Error(`Choose at least one step, and at most ${panel.dataset.mostSteps}.`);
     const inputs = {...takes === "image" && {image}, ...!prompt.disabled && {prompt: prompt.value}};
     await ask("POST", "/api/samples", {run, stage: number, steps, seed: seed.valueAsNumber, ...inputs});
     await refresh();
