@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property
@@ -49,8 +50,9 @@ class WanSampler:
         tasks = published_like(self.folder).tasks
         if ("text_to_video" if image is None else "image_to_video") not in tasks:
             task = tasks[0].replace("_", "-")
+            command = shlex.join(["clipmill", "sample", task])
             takes = "needs an image" if image is None else "takes a prompt and no image"
-            raise SamplingError(f"{self.folder} is a Wan model for {task}, which {takes}: see `clipmill sample {task}`")
+            raise SamplingError(f"{self.folder} is a Wan model for {task}, which {takes}: see `{command}`")
         shape = usual_shape(self.folder, self.loras)
         if self.size is not None:
             shape = replace(shape, width=self.size[0], height=self.size[1])

@@ -5,6 +5,7 @@ So it becomes a model directory, with all else from the published model that it 
 """
 
 import os
+import shlex
 import shutil
 from contextlib import suppress
 from pathlib import Path
@@ -36,7 +37,8 @@ def refuse_single_file(path: Path) -> None:
     published = _published(path)
     message = f"{path} is only the transformer of a model like {published.name}. Get all of it: {published.download()}"
     if not _is_scaled(path):
-        message += f"\nTo use this file's weights: clipmill sample convert {path} mine --base {published.name}"
+        command = shlex.join(["clipmill", "sample", "convert", str(path), "mine", "--base", published.name])
+        message += f"\nTo use this file's weights: {command}"
     raise ModelDirectoryError(message)
 
 
