@@ -89,7 +89,8 @@ def repair_columns(row: Row, subjects: Sequence[Subject], may_grow: bool) -> dic
     weights = weights_of(cv2.resize(motion, covered.shape) * ~covered, _IMAGE)
     # This runs whenever the dataset is read, and a clip of a release without the column must keep its verdict.
     has_subject = row.get(CROP_SUBJECT) is not None
-    cropper = Cropper(_IMAGE, faces, weights, size[:2] * (row["width"], row["height"]) if has_subject else (0, 0))
+    size_px = (size[0] * row["width"], size[1] * row["height"]) if has_subject else (0, 0)
+    cropper = Cropper(_IMAGE, faces, weights, size_px)
     repair = best_repair(_IMAGE, overlays, timeline, cropper)
 
     # A bar may end inside the next pixel.
