@@ -62,6 +62,7 @@ SMOKE_RUNS = {
     "gpus_simulated --gpus 8 --seconds 60 --videos long": "1 coordinators",
     "grown_dataset SEED grown --clips 300 --uncompared": "300 clips more",
     "growth --sources 100 --clips 2 --clip-bytes 100 --layout append": "ns a pixel",
+    "cut_rules VIDEOS work --sets edited,single,rare": "| with all rules |",
     "cut_sweep VIDEOS work --cells fade-12-news --transitions 1": "worst cell",
     "hidden_cuts VIDEOS": "whip",
     "large_decisions GROWN": "report: ",

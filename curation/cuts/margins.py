@@ -1,6 +1,6 @@
 """Frames that a job leaves out beside the detected transitions, because a clip must be one shot.
 
-Chosen on the tuning part of tests/benchmarks/clean_clips/clean.py.
+Chosen on the tuning part of tests/benchmarks/clean_clips/clean.py; shot_detection/cut_rules.py measures what they gain.
 """
 
 import itertools
@@ -12,15 +12,13 @@ from curation.video.probe import VideoInfo
 
 _TAIL = 0.15  # of a gradual transition's length: its faint ends escape the detector
 _MIN_TAIL = 2  # frames, or half of a shorter one
-_DOUBTFUL = 0.1  # confidence of a rejected candidate
-_TRIM_S = 1.2  # of a shot, at either end
 _LIKELY = 0.4  # of the confidence that a cut needs; about half of such candidates are cuts
 
 
 def cuts_for_job(
     info: VideoInfo, cuts: Sequence[Cut], candidates: Sequence[Cut], min_s: float, min_confidence: float
 ) -> list[Cut]:
-    """Return the cuts of a video with their margins, and after them the candidates at which a job splits or trims."""
+    """Return the cuts of a video with their margins, and after them the candidates at which a job splits."""
     # In a recording that begins between keyframes, the decoder recovers with a jump at the first one.
     first_keyframes = {start + int(info.keyframe[start:].argmax()) for start in info.breaks}
     candidates = [each for each in candidates if each.kind != "hard" or each.end_frame not in first_keyframes]
@@ -38,31 +36,24 @@ def with_margins(
 ) -> list[Cut]:
     """The cuts, with gradual ones widened, and the candidates that a clip should not hold.
 
-    A doubtful one is trimmed off a shot's end, and a likely one splits the shot. If it is no cut, little is lost; if
-    it is one, `continuity` would have dropped the clip. Every shot keeps a part of `min_s`.
+    A likely one splits the shot. If it is no cut, little is lost; if it is one, `continuity` would have dropped the
+    clip. Every shot keeps a part of `min_s`.
     `breaks`: frames at which a shot begins for another reason, such as a gap.
     """
     wider = [_widened(cut, frames) for cut in cuts]
     edges = [(cut.start_frame, cut.end_frame) for cut in wider] + [(frame, frame) for frame in breaks]
     edges = [(0, 0), *sorted(edges), (frames, frames)]
-    doubtful = sorted((each for each in candidates if each.confidence >= _DOUBTFUL), key=lambda each: -each.confidence)
+    likely = [each for each in candidates if each.confidence >= _LIKELY * min_confidence]
+    likely.sort(key=lambda each: -each.confidence)
     shots = [(start, end) for (_, start), (end, _) in itertools.pairwise(edges)]
-    shortest, reach = min_s * rate_fps, _TRIM_S * rate_fps
     while shots:
-        first, last = start, end = shots.pop()
-        for each in doubtful:
-            if not (first < each.end_frame and each.start_frame < last):
-                continue
-            before, after = each.start_frame - first, last - each.end_frame
-            if each.end_frame - start <= reach and after > shortest:
-                wider.append(replace(each, kind="gradual", start_frame=first))
-                first = each.end_frame
-            elif end - each.start_frame <= reach and before > shortest:
-                wider.append(replace(each, kind="gradual", end_frame=last))
-                last = each.start_frame
-            elif each.confidence >= _LIKELY * min_confidence and max(before, after) > shortest:
-                wider.append(each)
-                shots += [(first, each.start_frame), (each.end_frame, last)]
+        first, last = shots.pop()
+        for each in likely:
+            is_inside = first < each.end_frame and each.start_frame < last
+            if is_inside and max(each.start_frame - first, last - each.end_frame) > min_s * rate_fps:
+                start, end = max(first, each.start_frame), min(last, each.end_frame)  # the next shot decides for itself
+                wider.append(replace(each, start_frame=start, end_frame=end))
+                shots += [(first, start), (end, last)]
                 break
     return wider
 

@@ -37,7 +37,7 @@ def _detector(name: str, min_confidence: float) -> CutDetector:
 
 
 def _search(finder: CutDetector, info: VideoInfo, seen: Seen) -> tuple[list[Cut], list[Cut]]:
-    """Return the cuts, and the rejected candidates at which a job would split or trim a shot."""
+    """Return the cuts, and the rejected candidates at which a job would split a shot."""
     if not isinstance(finder, LearnedDetector):
         return finder.detect(info, seen=seen), []
     found, rejected = finder.cuts_and_candidates(info, seen=seen)

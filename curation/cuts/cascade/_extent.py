@@ -11,7 +11,7 @@ import cv2
 import numpy as np
 
 from curation.cuts.cascade.judge import Transition
-from curation.cuts.pairs import luma, plain_steps, spreads
+from curation.cuts.pairs import luma, plain_steps
 
 _MAX_GROWTH_S = 0.8  # what lasts longer is motion in the shot
 _SHOT_S = 1.5  # beside a transition, in which the shot's usual step is measured
@@ -19,8 +19,6 @@ _MIN_FRAMES = 10
 _UNSETTLED, _NOISE = 1.8, 0.4  # a step belongs to the transition above this many usual steps plus grey levels
 _EFFECT, _EFFECT_LEVELS = 4.0, 6.0  # likewise, the step beside a hard cut that shows it to be more than one
 _EFFECT_AREA = 0.3  # fraction of the frame that such an effect changes; an animated title changes less
-_SHARP_LEVELS = 12.0  # the step of a cut from a blank frame
-_BLANK, _WHOLE = 3.0, 0.75  # contrast of a black frame; fraction of a shot's contrast in a frame that is not faded
 _BLURRED = 0.75  # the most of a shot's detail that a whip or a zoom leaves beside the cut
 _DETAIL_NOISE = 0.2  # grey levels between neighbouring pixels
 _BLENDED = 0.4  # cosine of two consecutive changes, above which the frame between them mixes both shots
@@ -49,8 +47,7 @@ def widened(thumbs: np.ndarray, found: list[Transition], rate_fps: float) -> tup
             left = right = 0
         start, end = each.start - left, each.end + right
         if start < end:
-            exact_start, exact_end = _ends_at_once(thumbs[: start + 2][::-1]), _ends_at_once(thumbs[max(0, end - 2) :])
-            each = Transition("gradual", start, end, each.probability, exact_start, exact_end)
+            each = Transition("gradual", start, end, each.probability)
         wider.append(each)
         candidates += remains(grown, [each])
     return wider, candidates
@@ -61,15 +58,6 @@ def remains(effect: Transition, found: list[Transition]) -> list[Transition]:
     edges = [effect.start, *(edge for each in found for edge in (each.start, each.end)), effect.end]
     parts = zip(edges[::2], edges[1::2], strict=True)
     return [Transition("gradual", start, end, _UNSETTLED_CONFIDENCE) for start, end in parts if start < end]
-
-
-def _ends_at_once(side: np.ndarray) -> bool:
-    """Whether a transition ends with a cut from a blank frame. `side` leads away from it, from its last two frames."""
-    if len(side) < _MIN_FRAMES:
-        return False
-    contrasts = spreads(side[:_MIN_FRAMES])
-    is_whole = contrasts[2] > max(_BLANK, _WHOLE * contrasts[2:].max())
-    return bool(contrasts[:2].min() < _BLANK and is_whole and plain_steps(side[:3]).max() > _SHARP_LEVELS)
 
 
 def _detail(thumbs: np.ndarray) -> np.ndarray:

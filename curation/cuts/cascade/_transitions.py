@@ -11,7 +11,6 @@ import numpy as np
 from curation.cuts.cascade import judge, verify
 from curation.cuts.cascade._bars import without_bars
 from curation.cuts.cascade._blends import blends
-from curation.cuts.cascade._explained import is_explained
 from curation.cuts.cascade._extent import widened
 from curation.cuts.cascade._fades import with_fades
 from curation.cuts.cascade._held import new_frames
@@ -19,7 +18,7 @@ from curation.cuts.cascade._jumps import jump_cuts
 from curation.cuts.cascade._passes import Content
 from curation.cuts.cascade._tracking import Tracks
 from curation.cuts.cascade.evidence import evidence
-from curation.cuts.cascade.judge import SURE, Transition
+from curation.cuts.cascade.judge import Transition
 
 _SLOW_FPS = 6.0  # at this rate a dissolve of five seconds is as short as those that the networks were trained on
 _SLOW_FRAMES = 9  # at that rate; shorter transitions are left to the full rate
@@ -66,7 +65,6 @@ def _search(thumbs: np.ndarray, rate_fps: float, min_confidence: float) -> tuple
     accepted, unsettled = widened(thumbs, sorted(accepted, key=lambda each: each.start), rate_fps)
     accepted, fades = with_fades(thumbs, accepted, rate_fps)
     rejected = [each for each in (*found, *slow, *others) if not _touching(each, accepted)]
-    rejected = [each for each in rejected if each.probability >= SURE or not is_explained(thumbs, each)]
     return accepted, rejected + unsettled + fades
 
 

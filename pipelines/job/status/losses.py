@@ -54,7 +54,7 @@ def lost_footage_lines(dataset: Dataset) -> list[str]:
 
 def already_cut_lines(dataset: Dataset, spec: Spec) -> list[str]:
     """Suggest `cuts.detector=off` if most videos are single shots of a clip's length, and some did not stay whole."""
-    if spec.cuts.detector != "cascade":  # only it trims and splits at rejected candidates
+    if spec.cuts.detector != "cascade":  # only it splits at rejected candidates
         return []
     length_s, has_no_cut = pc.field("duration_s"), pc.field("hard_cuts") + pc.field("gradual_cuts") == 0
     is_single = has_no_cut & (length_s >= spec.clips.min) & (length_s <= spec.clips.max)

@@ -19,9 +19,10 @@ def cut(start, end, confidence=1.0):
     [
         ([cut(100, 100)], [], [(100, 100)]),
         ([cut(0, 20), cut(100, 140)], [], [(0, 23), (94, 146)]),
-        ([cut(100, 100)], [cut(110, 110, 0.3), cut(290, 296, 0.2)], [(100, 100), (100, 110), (290, 300)]),
-        ([], [cut(150, 150, 0.15), cut(10, 10, 0.05)], []),  # too weak for the middle; too weak for an end
-        ([], [cut(150, 150, 0.4), cut(160, 160, 0.1)], [(150, 150), (150, 160)]),  # split, and the new end trimmed
+        ([cut(100, 100)], [cut(110, 110, 0.3), cut(290, 296, 0.2)], [(100, 100), (110, 110), (290, 296)]),
+        ([], [cut(150, 150, 0.15), cut(10, 10, 0.15)], []),  # too weak, also near an end
+        ([], [cut(150, 150, 0.4), cut(200, 200, 0.3)], [(150, 150), (200, 200)]),  # a part is split again
+        ([cut(250, 250)], [cut(240, 260, 0.3)], [(240, 250), (250, 250)]),  # the next shot would be too short
         ([cut(90, 90)], [cut(45, 45, 0.4)], [(90, 90)]),  # neither part would be long enough
         ([cut(55, 55)], [cut(10, 10, 0.4)], [(55, 55)]),  # the rest would be too short
     ],

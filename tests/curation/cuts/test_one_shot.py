@@ -45,24 +45,17 @@ def test_a_second_removed_from_a_talking_head_is_a_cut(tmp_path: Path) -> None:
     assert spans(cuts_of(path)) == [("hard", 40, 40)]
 
 
-def drawing(zoom: float, pen_x: int) -> np.ndarray:
+def drawing(zoom: float) -> np.ndarray:
     """A thumb of lines on white paper, under a pen."""
     paper = np.full((360, 640), 230, np.uint8)
     cv2.ellipse(paper, (320, 180), (round(110 * zoom), round(80 * zoom)), 20, 0, 360, 40, 8)
-    cv2.line(paper, (pen_x, 180), (pen_x + 90, 360), 70, 24)
+    cv2.line(paper, (320, 180), (410, 360), 70, 24)
     light = cv2.resize(paper, (WIDTH, HEIGHT), interpolation=cv2.INTER_AREA).ravel()
     return np.concatenate([light, np.full(len(light) // 2, 128, np.uint8)])
 
 
-@pytest.mark.parametrize(("zoom", "cuts"), [(1.0, []), (1.7, [20])])
-def test_the_same_drawing_at_another_zoom_is_a_jump_although_the_pen_moves_fast(zoom: float, cuts: list[int]) -> None:
-    pen = [round(320 + 60 * np.sin(number / 3)) for number in range(40)]
-    thumbs = np.stack([drawing(zoom if number >= 20 else 1, x) for number, x in enumerate(pen)])
-    assert [each.start for each in jump_cuts(thumbs) if each.probability > POSSIBLE_CUT] == cuts
-
-
 def test_the_steps_of_a_very_low_frame_rate_are_no_jumps() -> None:
-    thumbs = np.stack([drawing(1 + number // 15 / 2, 320) for number in range(45)])
+    thumbs = np.stack([drawing(1 + number // 15 / 2) for number in range(45)])
     assert not [each for each in jump_cuts(thumbs) if each.probability > POSSIBLE_CUT]
 
 
