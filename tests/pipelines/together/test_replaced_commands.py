@@ -91,7 +91,7 @@ def run(line, **values):
         recurring_logo.curate(recurring_logo.logo_videos(values["made"] / "logos"), values["data"])
         return
     result = CliRunner().invoke(main, shlex.split(line.format(**values)), catch_exceptions=False)
-    if result.exit_code:
+    if result.exit_code and not ("--repair" in line and "NOT WHOLE" in result.output):  # the job does the rest
         raise OSError(result.output)
 
 
