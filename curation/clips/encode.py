@@ -46,6 +46,7 @@ X264_PARAMS = "mbtree=0:b-adapt=0:8x8dct=1"
 _X264_AT_CHOSEN_QP = ":deblock=0,0:partitions=i8x8:stitchable=1"
 _CRF, _QP_OF_CRF = 15, 19  # of x265 and libvpx, and the QP at which x264 has no higher PSNR
 _VP9_CRF_A_QP = 2
+_LEAST_STEP = 0.95  # of a frame's time, which a container may have rounded to milliseconds
 _AVX512_SKYLAKE, _AVX512_ICE_LAKE = 256, 262  # OpenCV's CpuFeatures, which its Python module does not name
 
 # By bit depth and chroma sampling (VP9 bitstream specification, section 7.2).
@@ -201,9 +202,11 @@ class PieceEncoder:
         qp = self._chosen_qp(frame)
         coarser = 0 if qp is None else max(0, qp - _QP_OF_CRF)
         if self.codec == "h264":
+            params = f"{X264_PARAMS}:open-gop=0:scenecut=0:threads=1:lookahead-threads=1"
             # With force-cfr the header states the frame rate, and the frames keep their times. Without it, FFmpeg 5
             # gives reordered frames no duration, and torchcodec then answers a time with the next frame.
-            params = f"{X264_PARAMS}:open-gop=0:scenecut=0:threads=1:lookahead-threads=1:force-cfr=1"
+            if _keeps_to_rate(self.info):
+                params += ":force-cfr=1"
             params += f":mastering-display={display}" * bool(display) + f":cll={light}" * bool(light)
             if self.splice:
                 params += f":sps-id={self._sps_id}"
@@ -304,6 +307,12 @@ def _hdr10(frame: VideoFrame) -> tuple[str, str]:
 def _has_slow_avx512() -> bool:
     """Xeons before Ice Lake lower their clock for it. On a Skylake, x264 wrote the same bytes 13 % faster without."""
     return cv2.checkHardwareSupport(_AVX512_SKYLAKE) and not cv2.checkHardwareSupport(_AVX512_ICE_LAKE)
+
+
+def _keeps_to_rate(info: VideoInfo) -> bool:
+    """Return whether no frames are closer than the nominal rate allows. FFmpeg would give such frames the same time."""
+    steps = np.diff(np.unique(info.pts)) * float(info.time_base * info.nominal_rate)
+    return bool((steps > _LEAST_STEP).all())
 
 
 def _never_reorders(info: VideoInfo) -> bool:
