@@ -1,6 +1,7 @@
 """Photos train beside clips of several rates and lengths, and such a run resumes exactly."""
 
 import json
+import math
 import signal
 from dataclasses import replace
 from pathlib import Path
@@ -25,6 +26,7 @@ from tests.model.training.training_configs import written
 from tests.model.training.training_runs import finish, same_bits, signal_when, start
 from tests.model.training.training_shards import clip, write_photos, write_shard
 
+TASK = "image_to_video"
 SHAPES = "7 samples in shapes 9x32x32 (2), 5x32x32 (2), 1x32x32 (3)"
 
 
@@ -37,10 +39,10 @@ def mixed(tmp_path):
     return f"{write_shard(tmp_path / '0.tar', clips)}, {write_photos(tmp_path / 'photos', 3)}"
 
 
-def mixed_run(output, data, wan, steps, **options):
-    stage = f"name: a, steps: {steps}, fps: [16, 16], trigger_word: mine, lora: {{rank: 4}}"
-    config = wan_run(output, data, wan, stage, **options)
-    return replace(config, stages=(replace(config.stages[0], frames=9, frame_buckets=(5, 1)),))
+def mixed_run(output, data, wan, steps, names=("name: a",), **options):
+    keys = f"steps: {steps}, fps: [16, 16], trigger_word: mine, lora: {{rank: 4}}"
+    config = wan_run(output, data, wan, *(f"{name}, {keys}" for name in names), **options)
+    return replace(config, stages=tuple(replace(stage, frames=9, frame_buckets=(5, 1)) for stage in config.stages))
 
 
 def keys_of(stage: Path) -> set[str]:
@@ -49,17 +51,32 @@ def keys_of(stage: Path) -> set[str]:
 
 
 @pytest.mark.xdist_group("ranks")
-def test_two_ranks_that_are_killed_and_become_one_give_the_undisturbed_losses(tmp_path, mixed, wan):
-    undisturbed = run(mixed_run(tmp_path / "whole", mixed, wan, 12))
-    assert len(keys_of(undisturbed.parent)) == 7
-    config = mixed_run(tmp_path / "killed", mixed, wan, 12, workers=1)
-    checkpoints = tmp_path / "killed/01-a/checkpoints"
-    ranks = start(Path(written(tmp_path, config)), 2, tmp_path / "log")
-    signal_when(ranks, lambda: max(steps_in(checkpoints), default=0) >= 4, signal.SIGKILL)  # after every length
+def test_two_ranks_that_are_killed_and_become_one_give_the_undisturbed_losses_of_both_experts(tmp_path, mixed, wan_of):
+    def config(output, workers=0):
+        experts = ("name: high, expert: high_noise", "name: low, expert: low_noise")
+        return mixed_run(tmp_path / output, mixed, wan_of("A14B-images"), 9, experts, task=TASK, workers=workers)
+
+    run(config("whole"))
+    checkpoints = tmp_path / "killed/02-low/checkpoints"
+    ranks = start(Path(written(tmp_path, config("killed", workers=1))), 2, tmp_path / "log")
+    signal_when(ranks, lambda: max(steps_in(checkpoints), default=0) >= 2, signal.SIGKILL)
     assert finish(ranks) == [-signal.SIGKILL] * 2
-    resumed = run(config)
-    assert metrics(resumed.parent) == metrics(undisturbed.parent)
-    assert not same_bits(load_file(resumed / DIFFUSERS_FILE), load_file(undisturbed / DIFFUSERS_FILE))
+    run(config("killed"))
+    for stage in ("01-high", "02-low"):
+        undisturbed, resumed = (tmp_path / output / stage for output in ("whole", "killed"))
+        assert len(keys_of(undisturbed)) == 7
+        assert metrics(resumed) == metrics(undisturbed)
+        assert not same_bits(*(load_file(each / "lora" / DIFFUSERS_FILE) for each in (resumed, undisturbed)))
+
+
+@pytest.mark.parametrize("version", ["2.2", "2.1-images"])
+def test_image_to_video_learns_from_photos_and_validates_on_them(tmp_path, wan_of, version, caplog):
+    photos = write_photos(tmp_path / "photos", 2)
+    stage = run(mixed_run(tmp_path / "run", photos, wan_of(version), 2, task=TASK, validate=2)).parent
+    assert all(0 < value < math.inf for value in metrics(stage) + metrics(stage, "grad_norm"))
+    assert "photos train without a given image" in caplog.text
+    (video,) = stage.glob("samples/*.mp4")
+    assert av.open(video).streams.video[0].frames == 9
 
 
 def test_latents_keep_their_lengths_and_resume_exactly(tmp_path, mixed, wan):
