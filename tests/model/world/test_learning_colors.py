@@ -3,14 +3,18 @@
 These are tiny models, trained here on rendered shots without curation. `pytest -s` prints the figures.
 """
 
+import colorsys
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pytest
 import torch
 from click.testing import CliRunner
+from PIL import Image
 
+from curation.dataset.trigger_word import with_trigger
 from model.commands.train import train
 from model.families.wan.directory import ClipShape
 from model.families.wan.model import WanModel
@@ -24,7 +28,7 @@ from model.world.judge import Sample, right_fractions, sample_subjects
 from model.world.scenes import COLORS, SEEN, SUBJECTS, UNSEEN, Shot, Subject
 from model.world.tracker import track
 from tests.benchmarks.harness import timed
-from tests.benchmarks.studies.rendered_clips import shard_of
+from tests.benchmarks.studies.rendered_clips import STORED_PX, resized, shard_of
 from tests.model.training.test_training_recipe import decide
 from tests.model.world.small_wan import write_small_wan
 
@@ -34,6 +38,7 @@ CPU = torch.device("cpu")
 NEW_COLOR, NEW_RGB = "magenta", (235, 50, 235)
 NEW_SUBJECTS = [each._replace(color=NEW_COLOR) for each in SUBJECTS if each.color == "red"]
 CLIPS, NEW_CLIPS = 432, 48
+TRIGGER = "mystyle"
 HEAD = """
 output: {output}
 data: {{shards: [{shards}], workers: 0}}
@@ -85,6 +90,7 @@ def world(tmp_path_factory):
 def wan(tmp_path_factory, world):
     folder = tmp_path_factory.mktemp("wan")
     words = sorted({word for each in SUBJECTS + NEW_SUBJECTS for word in each.caption.split()})
+    words += [TRIGGER, f"{TRIGGER},"]
     with timed() as cost:
         model = trained_wan(folder, write_small_wan(folder / "start", words), world)
     print(f"Wan and its autoencoder were trained in {cost.cpu_s:.0f} s of CPU time")
@@ -96,13 +102,14 @@ def svd(tmp_path_factory, world):
     return run(parse_config(HEAD.format(output=tmp_path_factory.mktemp("svd"), shards=world, micro_batch=8) + SVD))
 
 
-def samples_of_wan(folder: Path, subjects: list[Subject], lora: Path | None = None) -> list[Sample]:
+def samples_of_wan(folder: Path, subjects: list[Subject], lora: Path | None = None, trigger: str = "") -> list[Sample]:
     model, shape = WanModel.load(folder), ClipShape.load(folder)
     model.prepare_for_sampling(CPU, [] if lora is None else [(str(lora), 1.0)])
     samples = []
     for seed, subject in enumerate(subjects):
         options = {"device": CPU, "text_dtype": torch.float32, "seed": seed, "steps": 12, "guidance": 2.5}
-        video = to_bytes(model.sample(subject.caption, shape, **options))
+        prompt = with_trigger(without_color(subject), trigger) if trigger else subject.caption
+        video = to_bytes(model.sample(prompt, shape, **options))
         samples.append(Sample(subject, video, track(video)))
     return samples
 
@@ -136,3 +143,67 @@ def test_the_recipes_lora_learns_a_color_that_its_model_never_saw(tmp_path, monk
     print(f"{family}, right in {2 * len(NEW_SUBJECTS)} videos: {before} before, {after} with the LoRA")
     assert before["color"] <= 0.1
     assert after["color"] >= 0.9
+
+
+def without_color(subject: Subject) -> str:
+    return subject.caption.replace(f"{subject.color} ", "")
+
+
+def write_stills(folder: Path, shots: list[tuple[Subject, np.ndarray]]) -> Path:
+    """One frame of each shot. Its caption names only the shape."""
+    folder.mkdir()
+    for number, (subject, frames) in enumerate(shots):
+        Image.fromarray(resized(frames, STORED_PX)[number % len(frames)]).save(folder / f"{number}.png")
+        (folder / f"{number}.txt").write_text(f"a {subject.shape}")
+    return folder
+
+
+def shot_of_another_hue(number: int) -> tuple[Subject, np.ndarray]:
+    """Any hue that is at least 40 degrees from the new color's 300."""
+    random, subject = np.random.default_rng(number), SUBJECTS[number % len(SUBJECTS)]
+    color = colorsys.hsv_to_rgb(random.uniform(-20, 260) / 360 % 1, random.uniform(0.7, 0.9), 240)
+    with mock.patch.dict(COLORS, {subject.color: color}):
+        return subject, Shot.random(random, subject).frames()
+
+
+@pytest.fixture(scope="module")
+def broad_wan(tmp_path_factory, wan):
+    """Like a published model, it has seen photos, colors that no caption names, and words that mean nothing to it.
+
+    From four named colors alone, it does not learn that a shape keeps the color of its first frame.
+    """
+    folder = tmp_path_factory.mktemp("broad")
+
+    def clip(number):
+        subject, frames = shot_of_another_hue(number)
+        return frames, {}, with_trigger(without_color(subject), "unknown" if number % 5 < 2 else "")
+
+    def config(*shards):
+        head = HEAD.format(output=folder / "run", shards=", ".join(map(str, shards)), micro_batch=16)
+        made = parse_config(head + WAN.replace("START", str(wan)))
+        return replace(made, stages=(replace(made.stages[0], frame_buckets=(1,)),))
+
+    shard_of(folder / "0.tar", clip, CLIPS)
+    shots = [shot_of_another_hue(CLIPS + number) for number in range(CLIPS // 3)]
+    photos = write_stills(folder / "photos", shots)
+    precompute(config(folder / "0.tar", photos), None, str(folder / "latents"))
+    return run(config(folder / "latents"))
+
+
+def test_a_lora_from_photos_alone_learns_a_color_and_its_shapes_still_move(tmp_path, monkeypatch, broad_wan):
+    """No caption and no prompt names the color: the trigger word stands for it."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setitem(COLORS, NEW_COLOR, NEW_RGB)
+    subjects = NEW_SUBJECTS * (NEW_CLIPS // len(NEW_SUBJECTS))
+    shots = [(each, Shot.random(np.random.default_rng(number), each).frames()) for number, each in enumerate(subjects)]
+    write_stills(Path("photos"), shots)
+    recipe = CliRunner().invoke(train, ["recipe", "photos", "--from", str(broad_wan), "--trigger-word", TRIGGER])
+    config = parse_config(recipe.stdout)
+    lora = run(replace(config, compute=replace(config.compute, precision="fp32", frozen_precision="fp32")))
+    before, after = (samples_of_wan(broad_wan, NEW_SUBJECTS * 2, each, TRIGGER) for each in (None, lora))
+    right, moving = right_fractions(after), np.mean([each.seen.direction is not None for each in after])
+    print(f"photos, right in {len(after)} videos: {right_fractions(before)} before, {right} with the LoRA")
+    print(f"{moving:.0%} of its shapes move")
+    assert right_fractions(before)["color"] <= 0.1
+    assert right["color"] >= 0.35  # far less than clips teach: so small a model drifts to a hue that it knows
+    assert min(moving, right["direction"]) >= 0.75
