@@ -100,6 +100,7 @@ def copy(old, new):
         new.write(name, old.read(name))
 
 
+@pytest.mark.timeout(1800)  # a job runs about fifty times
 @pytest.mark.parametrize(
     ("place", "name"), [pytest.param(*case, marks=() if case in IN_CI else pytest.mark.long) for case in CASES]
 )
