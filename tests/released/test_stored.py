@@ -37,7 +37,7 @@ from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
 from tests.released.stored import ARCHIVES, NEWEST, SAMPLE, unpacked
 
-WITH_ALL_SCORES = ("8d2c42f", "8a73374", "0e0d16a", "a3424b7")  # releases after which no default score was added
+WITH_ALL_SCORES = ()  # releases after which no default score was added
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
