@@ -29,7 +29,7 @@ from model.training.run_file.untrusted import BUILT_IN, NotAllowed, confined
 
 _SOURCE = "run file"
 _LARGEST_SIZE_MULTIPLE = 64
-_CPU_PROCESS_BYTES = 10**9  # measured: the peak of a rank that trains a tiny Wan, with its libraries
+_CPU_PROCESS_BYTES = 10**9  # a rank that trains a tiny Wan has peaked at 0.7 to 0.9 GiB
 _NOTHING_HELD_OUT = (
     "no clip is held out, so there is no held-out loss, and validation videos use training clips; "
     "to change that, set Validation on the dataset's page Balance, and write the shards again"
