@@ -6,6 +6,7 @@ from curation.plural import plural
 from curation.url_secrets import without_secrets
 from curation.version import __version__
 from model.data.origins import dataset_in_path
+from model.data.photos import is_photo_folder
 from model.data.shards import folder_of
 from model.training.checkpoints.results import MODEL
 from model.training.run_file.config import data_of
@@ -21,11 +22,13 @@ def model_card(trainer: StageTrainer) -> str:
     if stage.lora is not None:
         tags.append("lora")
     rates = " to ".join(f"{rate:g}" for rate in dict.fromkeys(stage.fps))
+    photos = list(filter(is_photo_folder, trainer.data.table.urls))
     facts = {
         "Started from": _start(trainer),
         "Dataset": ", ".join(_dataset_names(trainer)),
         "Shards": ", ".join(_data_names(trainer)),
-        "Clips": trainer.data.summary,
+        "Photos": ", ".join(f"`{PurePath(without_secrets(url)).name}`" for url in photos),
+        "Clips and photos" if photos else "Clips": trainer.data.summary,
         "Samples": f"{plural(stage.frames, 'frame')} of {stage.width}x{stage.height}, at {rates} fps",
         "Expert": stage.expert and stage.expert.replace("_", " "),
         "Trigger word": stage.trigger_word and f"`{stage.trigger_word}`",

@@ -1,9 +1,12 @@
 """How Wan is usually fine-tuned, and how the result is used."""
 
+import json
 import math
+import shlex
 from dataclasses import replace
 from pathlib import Path
 
+from curation.dataset.trigger_word import with_trigger
 from model.families.wan.directory import (
     FRAMES_PER_LATENT,
     LARGE,
@@ -63,16 +66,17 @@ def usage(stage: StageConfig) -> str:
         for folder, into in _lora_folders(stage):
             options.append(f"--lora {folder}")
             python.append(f'pipeline.load_lora_weights("{folder}", weight_name="{DIFFUSERS_FILE}"{into})')
-    pipeline, helpers, given = "WanPipeline", "export_to_video", '"..."'
+    prompt = with_trigger("...", stage.trigger_word)
+    pipeline, helpers, given = "WanPipeline", "export_to_video", json.dumps(prompt, ensure_ascii=False)
     if stage.task == "image_to_video":
         pipeline, helpers = "WanImageToVideoPipeline", "export_to_video, load_image"
-        given = 'load_image("photo.jpg"), "..."'
+        given = f'load_image("photo.jpg"), {given}'
         options.append("--image photo.jpg")
     size = f"num_frames={stage.frames}, height={stage.height}, width={stage.width}"
     task = stage.task.replace("_", "-")
     lines = [
         "```sh",
-        " ".join(["clipmill sample", task, *options, '--dtype bfloat16 --prompt "..." -o video.mp4']),
+        " ".join(["clipmill sample", task, *options, f"--dtype bfloat16 --prompt {shlex.quote(prompt)} -o video.mp4"]),
         "```",
         "",
         "```python",

@@ -14,6 +14,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
+from curation.plural import plural
 from model.families.wan._files import read_text_encoder
 from model.training.reports.metrics import with_progress
 from model.training.stage_data.caption_cache import CaptionCache, ClipText
@@ -73,7 +74,7 @@ class Prompts:
         by_digest = {self._digest(each.text, dtype): each for each in texts}
         missing = [(digest, each) for digest, each in by_digest.items() if digest not in cache]
         if missing:
-            log.info("encoding captions: %d", len(missing))
+            log.info("this rank encodes %s", plural(len(missing), "caption"))
             weights = self._weights_on(device, dtype)
             for digest, (clip, text) in with_progress(missing, len(missing), "captions"):
                 cache.write(clip, digest, self._encode(text, weights, device))

@@ -210,6 +210,8 @@ def _usual_stage(usual: FineTuning, start: str, *, all_weights: bool) -> StageCo
     stage = replace(usual.stage, steps=_FEWEST_STEPS, global_batch=1)
     if all_weights:
         stage = replace(stage, name="all-weights", lora=None, learning_rate=usual.full_learning_rate)
+    if usual.experts:  # for the notes on fitting, which hold for the stages of both
+        stage = replace(stage, name="experts")
     if usual.fps is not None:
         stage = replace(stage, fps=(usual.fps, usual.fps))
     if earlier := trained_as(Path(start).parent):  # a result of our own keeps its noise

@@ -1,6 +1,8 @@
 """A LoRA to start from, in the layouts of three trainers, and Wan's transformer as one file."""
 
 import shutil
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -81,6 +83,14 @@ def test_a_run_resumes_without_the_lora_that_it_started_from(tmp_path, shards, w
     shutil.rmtree(start)
     assert list(validate(config("run", 2)))
     assert metrics(run(config("run", 2)).parent) == metrics(undisturbed.parent)
+
+
+def test_a_lora_is_read_by_a_process_that_has_loaded_no_model(first):
+    """As `train recipe --lora` does. On some machines, diffusers cannot be imported without a repair of torchvision."""
+    program = (
+        f"import pathlib, model.families.wan.lora as lora; print(lora.read_adapters(pathlib.Path('{first}')).rank)"
+    )
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True).stdout == "4\n"
 
 
 def test_svd_trains_its_lora_further(tmp_path, shards, wan):
