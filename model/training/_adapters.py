@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from pathlib import Path
 
 import torch
@@ -14,6 +15,8 @@ from model.training.run_file.config_file import ConfigError
 from model.training.step.adapters import Adapters
 from model.training.step.costs import stores_fp8
 from model.training.step.encoding import dtype_of
+
+log = logging.getLogger("clipmill.train")
 
 
 def starting_lora(family: Family, stage: StageConfig, folder: Folder) -> Adapters | None:
@@ -46,6 +49,7 @@ def add_adapters(family: Family, stage: StageConfig, folder: Folder, seed: int) 
         torch.manual_seed(seed)
         family.add_lora(stage.lora)
     if start is not None:
+        log.info("%s: its LoRA starts from %s", stage.name, start.file)
         try:
             start.copy_into(family.network, stage.lora)
         except ValueError as error:

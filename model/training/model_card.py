@@ -3,12 +3,13 @@
 from pathlib import PurePath
 
 from curation.plural import plural
+from curation.runs.steps import STEPS
 from curation.url_secrets import without_secrets
 from curation.version import __version__
 from model.data.origins import dataset_in_path
 from model.data.photos import is_photo_folder
 from model.data.shards import folder_of
-from model.training.checkpoints.results import MODEL
+from model.training.checkpoints.results import LORA, MODEL
 from model.training.run_file.config import data_of
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
@@ -52,8 +53,18 @@ def _start(trainer: StageTrainer) -> str:
         if earlier.lora is None:
             name += f", then the stage `{earlier.name}`"
     if trainer.stage.lora is not None and trainer.stage.lora.start:
-        name += f", with the LoRA `{PurePath(trainer.stage.lora.start).name}`"
+        name += f", with the LoRA `{_lora_name(PurePath(trainer.stage.lora.start))}`"
     return name
+
+
+def _lora_name(path: PurePath) -> str:
+    """One of our own is known by its run and stage."""
+    parts = 1
+    if path.name == LORA:
+        parts = 3
+    elif path.parent.name == STEPS:
+        parts = 4
+    return "/".join(path.parts[-parts:])
 
 
 def _dataset_names(trainer: StageTrainer) -> list[str]:

@@ -69,7 +69,9 @@ def test_a_lora_is_sampled_and_trained_further_at_a_higher_rank(tmp_path, shards
     config = wan_run(tmp_path / "run", shards, wan, "name: a, steps: 1")
     further = run(resting(config, LoraConfig(rank=6, alpha=3, start=str(start))))
     torch.testing.assert_close(clipmill.sample(wan, "a dog", lora=further, **SMALL), wanted, atol=1e-5, rtol=0)
-    assert f"with the LoRA `{start.name}`" in (further / "README.md").read_text()
+    assert ("01-a/lora`" if trainer == "Clipmill" else "with the LoRA `theirs.safetensors`") in (
+        further / "README.md"
+    ).read_text()
 
 
 def test_a_run_resumes_without_the_lora_that_it_started_from(tmp_path, shards, wan, first):
