@@ -97,7 +97,9 @@ def test_a_runs_loras_sample_in_diffusers_as_they_do_here_and_as_they_were_valid
     for lora in loras:
         without = clipmill.sample(folder, "a square", lora=[each for each in loras if each != lora], **options)
         assert (ours - without).abs().max() > 1e-3
-        assert all(re.fullmatch(OF_COMFYUI, key) for key in load_file(lora / DIFFUSERS_FILE))
+        keys = load_file(lora / DIFFUSERS_FILE)
+        assert all(re.fullmatch(OF_COMFYUI, key) for key in keys)
+        assert len(keys) == 2 * (12 if version == "2.1-images" else 10) * 2  # blocks, layers and halves
         (about,) = lora.parent.glob("samples/step-00000003-prompt-0.json")
         assert json.loads(about.read_text())["prompt"] == "a square"
         assert about.with_suffix(".mp4").is_file()
