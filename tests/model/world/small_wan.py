@@ -22,10 +22,12 @@ _TEXT_GAIN = 30.0
 """An untrained attention averages over 512 tokens, of which a caption fills six. Larger ones are learned sooner."""
 
 
-def write_small_wan(folder: Path, words: list[str]) -> Path:
-    """Each of `words` is one token."""
+def write_small_wan(
+    folder: Path, words: list[str], *, reads_image: bool = False, fitting_steps: int = _FITTING_STEPS
+) -> Path:
+    """Each of `words` is one token. `reads_image`: in further channels, as the models of 14 B do."""
     ensure_torchvision()
-    from diffusers import UniPCMultistepScheduler, WanPipeline, WanTransformer3DModel
+    from diffusers import UniPCMultistepScheduler, WanImageToVideoPipeline, WanPipeline, WanTransformer3DModel
     from transformers import T5Tokenizer, UMT5Config, UMT5EncoderModel
 
     torch.manual_seed(0)
@@ -35,15 +37,17 @@ def write_small_wan(folder: Path, words: list[str]) -> Path:
     text = UMT5EncoderModel(UMT5Config(vocab_size=len(pieces), **sizes))
     torch.nn.init.constant_(text.encoder.final_layer_norm.weight, _TEXT_GAIN)
     transformer = WanTransformer3DModel(
-        patch_size=(1, 1, 1), num_attention_heads=2, attention_head_dim=32, in_channels=_CHANNELS,
-        out_channels=_CHANNELS, text_dim=_TEXT_WIDTH, freq_dim=32, ffn_dim=256, num_layers=3, rope_max_seq_len=32,
+        patch_size=(1, 1, 1), num_attention_heads=2, attention_head_dim=32, out_channels=_CHANNELS,
+        in_channels=2 * _CHANNELS + 4 if reads_image else _CHANNELS,
+        text_dim=_TEXT_WIDTH, freq_dim=32, ffn_dim=256, num_layers=3, rope_max_seq_len=32,
     )  # fmt: skip
     scheduler = UniPCMultistepScheduler(prediction_type="flow_prediction", use_flow_sigmas=True, flow_shift=3.0)
-    WanPipeline(tokenizer, text, fitted_autoencoder(), scheduler, transformer).save_pretrained(folder)
+    kind = WanImageToVideoPipeline if reads_image else WanPipeline
+    kind(tokenizer, text, fitted_autoencoder(fitting_steps), scheduler, transformer=transformer).save_pretrained(folder)
     return folder
 
 
-def fitted_autoencoder():
+def fitted_autoencoder(steps: int):
     """It is built like that of Wan 2.2, with one level less. Like a published one, it has seen every color."""
     from diffusers import AutoencoderKLWan
 
@@ -58,8 +62,8 @@ def fitted_autoencoder():
     shots = np.stack([_shot_of_any_color(random) for _ in range(_FITTED_SHOTS)])
     videos = torch.from_numpy(shots).permute(0, 4, 1, 2, 3) / 127.5 - 1
     optimizer = Muon(autoencoder.parameters(), lr=_FITTING_RATE, betas=(0.9, 0.99), weight_decay=0.0)
-    schedule = torch.optim.lr_scheduler.LinearLR(optimizer, 1.0, 0.0, _FITTING_STEPS)
-    for _ in range(_FITTING_STEPS):
+    schedule = torch.optim.lr_scheduler.LinearLR(optimizer, 1.0, 0.0, steps)
+    for _ in range(steps):
         batch = videos[random.integers(len(videos), size=_FITTING_BATCH)]
         latents = autoencoder.encode(batch).latent_dist.mean
         noise = _LATENT_NOISE * latents.std(dim=(0, 2, 3, 4), keepdim=True) * torch.randn_like(latents)
