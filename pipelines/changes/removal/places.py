@@ -189,7 +189,7 @@ def _find_example_images(takedown: Takedown) -> Iterator[Trace]:
 
 
 def _find_names(takedown: Takedown) -> Iterator[Trace]:
-    what = "its name and ids, which keep it out; job.yaml and logs may have its name too"
+    what = "its name and ids, which keep it out; job.yaml, logs and the lists of runs may have them too"
     yield Trace(takedown.dataset.storage.url(REMOVED), what, remains=True)
 
 
