@@ -14,6 +14,7 @@ from tests.media import Shot, make_film
 
 MILLISECOND = Fraction(1, 1000)
 OF_THE_FILE = {"clip_id", "source_id", "source_content_id", "source_uri", "start_pts", "end_pts", "time_base"}
+OF_THE_FILE |= {"c2pa_source_type"}  # `unknown` in a container that C2PA's library cannot read
 
 
 def remuxed(path, suffix):

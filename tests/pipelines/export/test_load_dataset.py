@@ -52,7 +52,7 @@ def test_shards_whose_first_samples_lack_values_are_strict_json_and_load(tmp_pat
     assert len(found) == len(rows) == 40
     for key, sample in found.items():
         row, meta = rows[key], sample["json"]
-        assert meta == written[key] | {"crop_box": None, "shard_format": None, "loss_mask": None}
+        assert meta == written[key] | dict.fromkeys(("crop_box", "shard_format", "loss_mask", "header_crop"))
         assert meta["caption_merged"] == sample["txt"] == (row["caption_merged"] or "")
         assert meta["motion_coarse"] == pytest.approx(row["motion_coarse"])
         assert meta["aesthetic"] == (row["aesthetic"] and [4.5, None, None])
