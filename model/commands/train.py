@@ -189,10 +189,15 @@ def template_command(presets: tuple[str, ...], tiny: bool) -> None:
 )
 @click.option("--prompt", "prompts", multiple=True, help="With --from: make validation videos of this prompt.")
 @click.option(
-    "--image", "first_frames", metavar="FILE", multiple=True, help="With --from: make validation videos of this image."
+    "--image",
+    "first_frames",
+    type=LocalPath(),
+    metavar="FILE",
+    multiple=True,
+    help="With --from: make validation videos of this image.",
 )
 @click.option(
-    "--lora", metavar="PATH", multiple=True, help="With --from: start from this LoRA, or one for each expert."
+    "--lora", type=LocalPath(), multiple=True, help="With --from: start from this LoRA, or one for each expert."
 )
 @click.option(
     "--expert", type=click.Choice(["high-noise", "low-noise"]), help="With --from: train only this one of two experts."

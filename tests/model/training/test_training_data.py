@@ -198,6 +198,7 @@ def test_what_validate_passes_does_not_fail_later_for_its_data(folders, data):
     with pytest.MonkeyPatch.context() as patch:  # building the network and counting its memory take seconds
         patch.setattr("model.training.tools.validate.starting_point", lambda *_: Svd(model))
         patch.setattr("model.training.tools.validate.checked_layout", lambda *_: type("Layout", (), {"memory": 0}))
+        patch.setattr("model.training.tools.validate.disk_bytes", lambda *_: {})
         try:
             list(validate(config))
         except DataError:

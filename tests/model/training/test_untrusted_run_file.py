@@ -17,6 +17,7 @@ from model.training.run_file.untrusted import BUILT_IN, KEYS, NotAllowed, confin
 DATA_KEYS = ("shards", "images", "validation", "only", "mix.shards", "mix.only")
 PATH_KEYS = [f"{section}.{key}" for section in ("data", "stage") for key in DATA_KEYS]
 PATH_KEYS += [f"model.{key}" for key in BUILT_IN]
+PATH_KEYS += ["lora.start", "saving.validation_images"]
 
 
 def leaves(hint: object) -> Iterator[object]:
@@ -45,6 +46,12 @@ def run_with(key: str, value: str, allowed: Path) -> TrainConfig:
     if section == "model":
         run["model"][name] = value
         return parse_config(json.dumps(run))
+    if section == "lora":
+        run["stages"][0]["lora"] = {name: value}
+        return parse_config(json.dumps(run))
+    if section == "saving":
+        run["stages"][0]["task"] = "image_to_video"
+        return parse_config(json.dumps(run | {"saving": {name: [value]}}))
     leaf = name.removeprefix("mix.")
     data = good | {leaf: value if leaf == "only" else [*good["shards"], value]}
     (run if section == "data" else run["stages"][0])["data"] = data if leaf == name else {"mix": [good, data]}
@@ -66,6 +73,7 @@ def test_every_key_with_free_text_is_classified() -> None:
 
 def test_the_tests_below_try_every_key_that_is_a_path() -> None:
     sections = {"DataConfig": "data", "StageDataConfig": "stage", "ShardSet": "data.mix", "ModelConfig": "model"}
+    sections |= {"LoraConfig": "lora", "SavingConfig": "saving"}
     for key, kind in KEYS.items():
         section, _, name = key.partition(".")
         assert kind in ("text", "output", "server") or f"{sections[section]}.{name}" in PATH_KEYS

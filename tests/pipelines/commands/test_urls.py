@@ -56,7 +56,7 @@ TAKES_URLS = {
     "spec validate": "spec",
     "submit": "spec output",
     "train index": "shards",
-    "train recipe": "dataset",
+    "train recipe": "dataset photos",
     "verify": "dataset",
 }
 """Parameters by command. A new path is added here and tried with a URL, or has the type `LocalPath`."""
