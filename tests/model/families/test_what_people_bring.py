@@ -9,10 +9,13 @@ from pathlib import Path
 import pytest
 import torch
 from click.testing import CliRunner
+from PIL import Image
 from safetensors.torch import load_file, save_file
 
 import clipmill
+from curation.dataset.storage import Storage
 from model.commands.sample import sample as sample_command
+from model.commands.train import train as train_command
 from model.errors import ModelDirectoryError
 from model.families.svd.family import Svd
 from model.families.wan.family import Wan
@@ -124,6 +127,17 @@ def test_a_start_that_does_not_suit_a_stage_is_refused_before_any_stage_trains(t
     assert "is for the expert high_noise, not for low_noise" in refusal(wan_of("A14B"), *stages)
     (tmp_path / "cut.safetensors").write_bytes(high.read_bytes()[:100])
     assert "not a readable safetensors" in refusal(wan, f"name: a, lora: {{start: {tmp_path}/cut.safetensors}}")
+
+
+def test_the_recipe_takes_photos_from_an_object_store(tmp_path, wan):
+    store = Storage(f"memory://{tmp_path.name}")
+    Image.new("RGB", (1280, 720), "red").save(tmp_path / "a.png")
+    for folder in ("first", "more"):
+        store.write(f"{folder}/a.png", (tmp_path / "a.png").read_bytes())
+    arguments = ["recipe", f"{store.root}/first", "--from", str(wan), "--photos", f"{store.root}/more"]
+    result = CliRunner().invoke(train_command, [*arguments, "--trigger-word", "ohwx"])
+    assert result.exit_code == 0, result.output
+    assert f"{store.root}/more" in result.stdout
 
 
 def single_file(folder: Path, file: Path, **more: torch.Tensor) -> Path:

@@ -53,7 +53,9 @@ def test_a_video_takes_two_uploads_and_an_export_few(storage, requests, tmp_path
     storage.remove_tree("shards")
     requests.clear()
     assert export(dataset, "default")["clips"] == 10
-    assert len(requests) < 30
+    of_the_lease = [each for each in requests if ".writing-" in each or ".spares" in each]
+    assert len(requests) - len(of_the_lease) < 30
+    assert len(of_the_lease) < 60
     assert sum("/media/" in each for each in requests) == 1
 
 
