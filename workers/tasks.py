@@ -24,6 +24,7 @@ from typing import Any, NamedTuple, TypeVar
 from curation.dataset.attempts import TASKS, Attempt, Revoked, Run, with_claims, writing_as
 from curation.dataset.storage import Storage
 from curation.machine import cpu_count
+from workers.block_value import BlockValue
 from workers.cpu_clock import CpuClock, count_elsewhere
 from workers.node_check import NotShared, marked, unseen
 
@@ -47,8 +48,8 @@ class Trust(NamedTuple):
 
 
 _T = TypeVar("_T")
-_connect: ContextVar[Callable[[], float | None]] = ContextVar("connect", default=lambda: None)
-_trust: ContextVar[Callable[[], Trust]] = ContextVar("trust", default=Trust)
+_connect: BlockValue[Callable[[], float | None]] = BlockValue("connect", default=lambda: None)
+_trust: BlockValue[Callable[[], Trust]] = BlockValue("trust", default=Trust)
 _threads: ContextVar[int | None] = ContextVar("threads", default=None)
 _abandoned: ContextVar[threading.Event | None] = ContextVar("abandoned", default=None)
 _SETTLE_S = 1.0
@@ -63,12 +64,8 @@ _NODES_OF_TASKS = b"clipmill-tasks"  # in Ray's key-value store; Ray itself tell
 @contextmanager
 def using(connect: Callable[[], float | None], trust: Callable[[], Trust] = Trust) -> Iterator[None]:
     """In this block, `each` calls `connect`, which connects to Ray and returns the CPUs to use; None for no Ray."""
-    connect_token, trust_token = _connect.set(connect), _trust.set(trust)
-    try:
+    with _connect.set_to(connect), _trust.set_to(trust):
         yield
-    finally:
-        _connect.reset(connect_token)
-        _trust.reset(trust_token)
 
 
 def threads() -> int:

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
-from contextvars import ContextVar
 from itertools import chain, islice
 from operator import length_hint
 from typing import Any, TypeVar
 
 from curation.decisions.score_columns import THREADS
+from workers.block_value import BlockValue
 from workers.tasks import each
 
 _WIDE_TASK_BYTES = 1536 << 20  # with the worker's own process; see tests/benchmarks/large_datasets/changes.py
@@ -22,7 +22,7 @@ def _quiet(step: str, done: int, parts: int) -> None:
     pass
 
 
-_show: ContextVar[Show] = ContextVar("show", default=_quiet)
+_show: BlockValue[Show] = BlockValue("show", default=_quiet)
 
 
 def wide_tasks(
@@ -67,8 +67,5 @@ def show_step(step: str, done: int, files: int) -> None:
 @contextmanager
 def showing(show: Show) -> Iterator[None]:
     """In this block, `over_parts` reports its progress."""
-    token = _show.set(show)
-    try:
+    with _show.set_to(show):
         yield
-    finally:
-        _show.reset(token)
