@@ -29,8 +29,8 @@ FOLDERS = {
         "source stored_clip cluster runs"
     ),
     # The other actors come after these.
-    "workers": "garbage threads cpu_clock watchdog wire _blocks child node_check ledger tasks rendering _isolated "
-    "_source_files scoring source writer process preload preload_text",
+    "workers": "garbage block_value threads cpu_clock watchdog wire _blocks child node_check ledger tasks rendering "
+    "_isolated _source_files scoring source writer process preload preload_text",
     "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS} {COMPATIBILITY}",
     "model": (
         "errors permissions _device _autoencoder network conditioning diffusion data video_io tasks training families "

@@ -59,7 +59,8 @@ def test_the_run_file_is_that_of_the_command_and_its_memory_that_of_the_trainer(
     config = parse_config(text)
     (stage,) = config.stages
     assert (planned["clips"], planned["held_out"], planned["lacks_captions"]) == (3, 0, family == "wan")
-    assert planned["shapes"] == [{"frames": stage.frames, "width": stage.width, "height": stage.height}]
+    lengths = sorted({stage.frames, *stage.frame_buckets}, reverse=True)
+    assert planned["shapes"] == [{"frames": frames, "width": stage.width, "height": stage.height} for frames in lengths]
     with_weights = memory_of(config, stage, starting_point(config, stage, None), 1).total
     assert planned["memory_bytes"] == pytest.approx(with_weights, rel=0.01)
     assert planned["host_bytes"] > planned["memory_bytes"] + 500 * 2**20, "PyTorch alone takes that"
