@@ -1,6 +1,7 @@
 """The models that the form for a run offers to start from. The service downloads none."""
 
 import os
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -25,34 +26,36 @@ class StartingModel(NamedTuple):
 
 def starting_models(jobs: Jobs) -> list[StartingModel]:
     """Return the models in the input folders, and then those of the runs' finished stages."""
-    found = []
-    for root in jobs.policy.roots:
-        if "://" not in root:
-            for folder in _model_folders(Path(root), jobs.policy, _DEPTH):
-                found.append(StartingModel(str(folder), str(folder.relative_to(Path(root).parent))))
-    for job in jobs.list():
-        if job.record.kind == "run" and jobs.root.is_local:
-            with suppress(OSError):  # its own page says what is wrong with it
-                run = RunFolder(job.output)
-                for stage in run.stages:
-                    if run.result(stage) == "model":
-                        title = f"the run {job.record.id}, stage {stage.name}"
-                        found.append(StartingModel(f"{job.output}/{stage.folder}/model", title))
-    return found
+    return _of_inputs_and_runs(jobs, _model_folders, _finished_models)
 
 
 def starting_loras(jobs: Jobs) -> list[StartingModel]:
     """Return the LoRAs in the input folders, and then the runs' saved steps, the newest first."""
+    return _of_inputs_and_runs(jobs, _lora_files, _saved_loras)
+
+
+def _of_inputs_and_runs(
+    jobs: Jobs,
+    in_folder: Callable[[Path, InputPolicy, int], Iterable[Path]],
+    of_run: Callable[[Job], Iterable[StartingModel]],
+) -> list[StartingModel]:
     found = []
     for root in jobs.policy.roots:
         if "://" not in root:
-            for file in _lora_files(Path(root), jobs.policy, _DEPTH):
-                found.append(StartingModel(str(file), str(file.relative_to(Path(root).parent))))
+            for path in in_folder(Path(root), jobs.policy, _DEPTH):
+                found.append(StartingModel(str(path), str(path.relative_to(Path(root).parent))))
     for job in jobs.list():
         if job.record.kind == "run" and jobs.root.is_local:
             with suppress(OSError):  # its own page says what is wrong with it
-                found += _saved_loras(job)
+                found += of_run(job)
     return found
+
+
+def _finished_models(job: Job) -> Iterator[StartingModel]:
+    run = RunFolder(job.output)
+    for stage in run.stages:
+        if run.result(stage) == "model":
+            yield StartingModel(f"{job.output}/{stage.folder}/model", f"the run {job.record.id}, stage {stage.name}")
 
 
 def _saved_loras(job: Job) -> list[StartingModel]:
