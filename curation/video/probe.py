@@ -24,6 +24,7 @@ from curation.errors import CannotDecode
 from curation.plural import plural
 from curation.video._audio_tracks import audio_info, choose_audio
 from curation.video._container import stated_about
+from curation.video._field_pairs import may_have_fields, with_paired_fields
 from curation.video._format import Format, FormatChanges, check_supported, first_frame, with_extradata
 from curation.video._keyframes import Keyframes
 from curation.video._lost_frames import after_losses
@@ -78,7 +79,8 @@ def _continued_packets(
 ) -> Iterator[av.Packet]:
     with suppress(IndexError):
         packets = (each for each in unpacked(container.demux(*streams), streams) if each.size or each.dts is None)
-        yield from continued(with_extradata(packets, streams[0].index), streams[0], restarts)
+        frames = with_paired_fields(packets, streams[0])
+        yield from continued(with_extradata(frames, streams[0].index), streams[0], restarts)
 
 
 def probe(path: str | Path, *, audio_track: int | str = "auto", stored: bool = False) -> VideoInfo:
@@ -147,8 +149,11 @@ def _indexed(path: str | Path, times: np.ndarray | None, audio_track: int | str 
         rank = np.argsort(np.argsort(order))
         pts, sizes, keys, durations, is_b = pts[order], sizes[order], keys[order], durations[order], is_b[order]
         nominal = _nominal_rate(stream, pts)
-        if times is not None and round(nominal * usual_step(pts) * stream.time_base) == 2:
+        is_doubled = len(pts) > 1 and round(nominal * usual_step(pts) * stream.time_base) == 2
+        if is_doubled and times is not None:
             nominal, durations = nominal / 2, durations * 2  # copied into AVI, every other chunk is empty
+        elif is_doubled and may_have_fields(context):
+            nominal /= 2  # the header counts fields
         last = int(durations[-1]) or (
             int(np.median(np.diff(pts))) if len(pts) > 1 else round(1 / nominal / stream.time_base)
         )
