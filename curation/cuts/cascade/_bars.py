@@ -7,23 +7,17 @@ from curation.cuts.pairs import HEIGHT, WIDTH, luma
 
 _BLACK = 24  # luma
 _STEADY = 6  # grey levels by which a pixel of a coloured or patterned bar may change
-_BLURRED = 0.4  # the most of the image's detail that a blurred bar has
-_MIN_BLURRED_PX = 6
-_SAMPLES = 32  # frames in which detail is measured
 _MIN_SIDE = 0.25  # fraction of a side that the image takes at least; 16:9 inside 9:16 takes 0.32
 _MIN_AREA = 0.15  # fraction of the frame; less that moves is a subject before still scenery, not an image between bars
 
 
 def without_bars(thumbs: np.ndarray) -> np.ndarray:
-    """Thumbs (N, THUMB_BYTES), without the lines at the sides that stay black or blurred, or never change."""
+    """Thumbs (N, THUMB_BYTES), without the lines at the sides that stay black, or never change."""
     brightest, darkest = luma(thumbs).max(0), luma(thumbs).min(0)
     lit = (brightest > _BLACK) & (brightest - darkest > _STEADY)
     rows, columns = _image(lit)
     if lit[rows, columns].size < _MIN_AREA * lit.size:
         rows, columns = _image(brightest > _BLACK)
-    if lit[rows, columns].shape == lit.shape:
-        some = luma(thumbs[:: max(1, len(thumbs) // _SAMPLES)]).astype(np.float32)
-        rows, columns = _sharp_lines(some), _sharp_lines(some.swapaxes(1, 2))
     if lit[rows, columns].shape == lit.shape:
         return thumbs
     chroma = thumbs[:, HEIGHT * WIDTH :].reshape(-1, HEIGHT // 2, WIDTH // 2)
@@ -38,18 +32,6 @@ def without_bars(thumbs: np.ndarray) -> np.ndarray:
 def _image(lit: np.ndarray) -> tuple[slice, slice]:
     """Return the rows and columns between the bars, given the pixels that belong to no bar."""
     return _inside(lit.mean(1) > 0.2), _inside(lit.mean(0) > 0.2)
-
-
-def _sharp_lines(light: np.ndarray) -> slice:
-    """The lines of frames (N, lines, pixels) between two blurred bars, which end at once, unlike a plain background."""
-    detail = np.abs(np.diff(light, 2)).mean((0, 2))
-    middle = len(detail) // 2
-    inside = _inside(detail > _BLURRED * np.median(detail[middle - 4 : middle + 4]))
-    if inside.start < _MIN_BLURRED_PX:
-        return slice(0, len(detail))
-    bar = inside.start - 2
-    is_abrupt = max(detail[:bar].max(), detail[-bar:].max()) < _BLURRED * detail[inside][[0, -1]].min()
-    return inside if is_abrupt else slice(0, len(detail))
 
 
 def _inside(lit: np.ndarray) -> slice:

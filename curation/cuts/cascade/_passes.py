@@ -11,7 +11,7 @@ import numpy as np
 from curation.cuts.cascade._block_features import weighted_mean
 from curation.cuts.cascade._tracking import LAGS, Tracks
 from curation.cuts.cascade.judge import PROPOSED, SURE, Transition
-from curation.cuts.pairs import HEIGHT, WIDTH, halved, is_grey
+from curation.cuts.pairs import HEIGHT, WIDTH, halved
 
 _PASSES_FPS = (4, 2, 1)  # the fastest comes first, because it locates a change best
 _BESIDE_S = 0.6  # the most of each side that a change is compared with
@@ -21,9 +21,6 @@ _FAINT_ENDS = 1 / 6  # of a candidate's length, on each side
 
 # A logistic regression on the tuning videos of `cuts`, `cut_sweep` and `single_shots` gave these log odds.
 _PER_CONTRAST, _PER_STEADINESS, _BIAS = 1.2, 2.9, -2.4
-
-_SAME_COLOURS = 0.22  # a distance; a passing car had up to 0.18
-_DISSOLVE_SPEED, _WHIP_SPEED = 0.33, 1.2  # uncertain dissolves had up to 0.27, and whips from 1.7
 
 _UNPROPOSED = -1.9  # log odds of a place that no network has accepted
 _OTHER_COLOURS = 0.38  # the least distance across such a place
@@ -46,8 +43,7 @@ class Content:
         self._rate_fps = rate_fps
         self._followed = {lag: _followed(tracks, lag) for lag in LAGS}
         self._lost = {lag: _lost(tracks, lag) for lag in LAGS}
-        self._in_view, self._motion = tracks.in_view, tracks.motion
-        self._is_grey = is_grey(thumbs)
+        self._in_view = tracks.in_view
 
     def weigh(self, candidate: Transition) -> Transition:
         """Make a gradual candidate more probable if its two sides are unrelated, and less so if they are not.
@@ -63,14 +59,6 @@ class Content:
         if candidate.probability >= SURE:
             probability = max(probability, SURE)
         return replace(candidate, probability=probability)
-
-    def is_passing_object(self, candidate: Transition) -> bool:
-        """Return whether an uncertain gradual candidate is motion between equal colours, as when a car passes."""
-        if candidate.kind == "hard" or candidate.probability >= SURE or self._is_grey:
-            return False
-        speed = np.abs(self._motion[candidate.start : candidate.end]).sum(axis=2).mean()
-        has_same_colours = self._distance(candidate.start - 2, candidate.end + 1) < _SAME_COLOURS
-        return has_same_colours and bool(_DISSOLVE_SPEED < speed < _WHIP_SPEED)
 
     def passes(self, accepted: list[Transition]) -> list[Transition]:
         """Return the places of unrelated content in the shots that these transitions leave, weak ones too."""

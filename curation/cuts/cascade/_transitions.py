@@ -45,7 +45,6 @@ def _search(thumbs: np.ndarray, rate_fps: float, min_confidence: float) -> tuple
     content = Content(thumbs, tracks, rate_fps)
     proposed = judge.published().transitions_of(evidence(thumbs, tracks))
     found = verify.without_overlaps([content.weigh(each) for each in verify.published().scored(thumbs, proposed)])
-    found = [each for each in found if not content.is_passing_object(each)]
     slow = _slow(thumbs, rate_fps)
 
     def sure(candidates: list[Transition]) -> list[Transition]:

@@ -76,9 +76,11 @@ def _joined(film: Planes, footage: Footage, since: int) -> tuple[Planes, Kind, i
     rng = footage.rng
     how, at, length = rng.random(), len(film[0]), _length(footage)
     most = at - since - 2  # frames of the old shot that a transition may take
-    if how < 0.08 and footage.every <= 2 and (shot := footage.after_jump(length)) and _is_visible_jump(film, shot):
+    if how < 0.12 and footage.every <= 2 and (shot := footage.after_jump(length)) and _is_visible_jump(film, shot):
+        if rng.random() < 0.35:  # another take has another exposure, which must not pass for a lamp
+            shot[0][:] = np.clip(shot[0] * np.exp(rng.normal(-0.1, 0.35)), 0, 255)
         return _put(film, shot, at, "hard", at, at)
-    if how < 0.36 or most < 3:
+    if how < 0.38 or most < 3:
         return _put(film, _cut(film, _another(film, footage, length), rng), at, "hard", at, at)
     if how < 0.85:
         wanted = rng.integers(1, 5) if rng.random() < 0.2 else rng.lognormal(2.9, 0.75) / footage.every

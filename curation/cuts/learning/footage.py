@@ -93,12 +93,14 @@ class Footage:
             speed = 0.0  # a photograph
         shot = self._framed(source.pictures, self._moments(len(source.pictures), frames, speed), speed == 0)
         self._light(shot)
-        if rng.random() < 0.12:
+        if rng.random() < 0.18:
             self._lamp(shot)
         if rng.random() < 0.05:
             self._defocus(shot)
         if rng.random() < 0.18:
             self._passer_by(shot)
+        if rng.random() < 0.1:
+            self._close_person(shot)
         if rng.random() < 0.15:
             self._flashes(shot)
         return shot
@@ -114,7 +116,8 @@ class Footage:
             window[0] = window[0] / zoom if window[0] > 0.75 else min(1.0, window[0] * zoom)
             skipped = int(rng.choice([1, skipped]))
         moments = _folded(take.moment + skipped + self.every * np.arange(frames), len(take.pictures))
-        shot = self._cropped(take.pictures, moments, np.tile(window, (frames, 1)), take.mirrored)
+        is_other_camera = rng.random() < 0.2  # it sees the same person from the other side
+        shot = self._cropped(take.pictures, moments, np.tile(window, (frames, 1)), take.mirrored != is_other_camera)
         self._expose(shot, np.full(frames, take.gain))
         return shot
 
@@ -140,11 +143,11 @@ class Footage:
     def _framed(self, pictures: np.ndarray, moments: np.ndarray, still: bool) -> Planes:
         """A window of each picture that moves as a camera does."""
         rng, frames = self.rng, len(moments)
-        size = np.full(frames, rng.choice([1.0, 1.0, rng.uniform(0.5, 1.0)]))
+        size = np.full(frames, rng.choice([1.0, 1.0, 1.0, rng.uniform(0.5, 1.0), rng.uniform(0.3, 0.7)]))
         moves = rng.random()
         t = np.arange(frames) * self.every / 25.0
         if moves < 0.15 or still:  # zoom
-            size = np.clip(size[0] * np.exp(rng.normal(0, 0.08 if still else 0.25) * t), 0.45, 1.0)
+            size = np.clip(size[0] * np.exp(rng.normal(0, 0.08 if still else 0.25) * t), 0.3, 1.0)
         x, y = (np.full(frames, rng.uniform(0, 1)) for _ in range(2))
         if 0.15 <= moves < 0.3:  # pan and tilt
             size = np.minimum(size, rng.uniform(0.5, 0.8))
@@ -156,11 +159,11 @@ class Footage:
                 x = x + rng.choice([-1, 1]) * rng.uniform(0.5, 1) / (
                     1 + np.exp(-6 * (np.arange(frames) - begins) / lasts)
                 )
-        if 0.42 <= moves < 0.5:  # a pan with a long lens, which ends on other content than it began with
-            size = np.full(frames, rng.uniform(0.3, 0.5))
-            progress = np.clip((np.arange(frames) - rng.uniform(-10, frames)) / rng.uniform(10, 60), 0, 1)
-            eased = (1 - np.cos(np.pi * progress)) / 2
-            x, y = rng.permutation([rng.integers(2) + eased, y + rng.normal(0, 0.3) * eased])
+        if 0.42 <= moves < 0.58:  # a pan with a long lens, which ends on other content than it began with
+            size = np.full(frames, rng.choice([rng.uniform(0.3, 0.5), rng.uniform(0.45, 0.55)]))
+            eased = self._eased(frames)
+            along, across = rng.integers(2) + eased, y + rng.choice([0, rng.normal(0, 0.3)]) * eased
+            x, y = (along, across) if rng.random() < 0.7 else (across, along)
         if rng.random() < 0.2:  # held by hand
             size = np.minimum(size, 0.9)
             shake = np.cumsum(rng.normal(0, 1, (2, frames)), 1)
@@ -168,6 +171,13 @@ class Footage:
             x, y = x + shake[0] * (by := rng.uniform(0.01, 0.1)), y + shake[1] * by
         x, y = (1 - np.abs(1 - np.mod(v, 2)) for v in (x, y))  # turns back at the edge
         return self._cropped(pictures, moments, np.stack([size, x, y], axis=1), mirrored=rng.random() < 0.5)
+
+    def _eased(self, frames: int) -> np.ndarray:
+        """Return the progress of a move in each frame, from 0 to 1. Most moves lie inside the shot."""
+        lasts = self.rng.uniform(10, 60)
+        begins = self.rng.uniform(-5, max(5, frames - lasts))
+        progress = np.clip((np.arange(frames) - begins) / lasts, 0, 1)
+        return np.asarray((1 - np.cos(np.pi * progress)) / 2)
 
     def _cropped(self, pictures: np.ndarray, moments: np.ndarray, windows: np.ndarray, mirrored: bool) -> Planes:
         """Return a window (size, x, y) of each of these frames."""
@@ -195,7 +205,7 @@ class Footage:
         rng, frames = self.rng, len(shot[0])
         gain = np.full(frames, self._gain * rng.uniform(0.9, 1.1))
         if rng.random() < 0.2:  # the camera adapts to the light, or somebody turns it on or off
-            begins, lasts = rng.uniform(-10, frames), rng.choice([rng.uniform(1, 8), rng.uniform(8, 90)])
+            begins, lasts = rng.uniform(-10, frames), rng.choice([0.01, rng.uniform(1, 8), rng.uniform(8, 90)])
             gain *= np.exp(rng.normal(0, 0.6) * np.clip((np.arange(frames) - begins) / lasts, 0, 1))
         if rng.random() < 0.05:  # it flickers
             gain *= 1 + rng.uniform(0.02, 0.3) * np.sin(np.arange(frames) * rng.uniform(0.3, 3))
@@ -212,8 +222,12 @@ class Footage:
     def _lamp(self, shot: Planes) -> None:
         """A coloured lamp comes on or goes off, and lights a part of the scene."""
         rng, frames = self.rng, len(shot[0])
-        power = np.clip((np.arange(frames) - rng.uniform(0, frames)) / rng.lognormal(2, 1), 0, 1)
+        since, lasts = np.arange(frames) - rng.uniform(0, frames), rng.choice([0.01, rng.lognormal(2, 1)])
+        power = np.clip(since / lasts, 0, 1)
+        if rng.random() < 0.3:  # it blinks
+            power -= np.clip((since - rng.uniform(3, 30)) / lasts, 0, 1)
         reach = cv2.resize(rng.random(rng.integers(2, 6, 2)) ** 2, (WIDTH, HEIGHT), interpolation=cv2.INTER_CUBIC)
+        reach += rng.choice([0, rng.uniform(0, 1)]) * (1 - reach)
         light = (power[:: rng.choice([-1, 1]), None, None] * reach).astype(np.float32)
         lit = (shot[0] - 16) * np.exp(rng.uniform(-1, 1.4) * light) + max(0.0, rng.uniform(-60, 90)) * light
         shot[0][:] = np.clip(lit + 16, 0, 245)
@@ -250,6 +264,32 @@ class Footage:
                     body = cv2.resize(plane.reshape(2 * height, 2 * width), (width, height)).astype(np.float32)
                     moved = np.roll(body, int(centre * width), axis=1)
                     target[k] += cover * (moved - target[k])
+
+    def _close_person(self, shot: Planes) -> None:
+        """A head and shoulders with moving content leave the view, enter it, or come up to the lens."""
+        rng, frames = self.rng, len(shot[0])
+        pictures = self._by_film[rng.integers(len(self._by_film))][0].pictures
+        take, window = self._take, [rng.uniform(0.2, 0.5), rng.random(), rng.random()]
+        body = self._cropped(pictures, self._moments(len(pictures), frames, 1), np.tile(window, (frames, 1)), False)
+        self._take = take
+        outline = np.zeros(_SIZES[0], np.float32)
+        head, shoulders = int(rng.integers(5, 11)), int(rng.integers(13, 26))
+        cv2.ellipse(outline, (WIDTH // 2, HEIGHT // 3), (head, round(1.3 * head)), 0, 0, 360, 1, -1)
+        cv2.ellipse(outline, (WIDTH // 2, HEIGHT + 4), (shoulders, HEIGHT // 2 + 2), 0, 0, 360, 1, -1)
+        outline = cv2.blur(outline, (2, 2))
+        progress = self._eased(frames)[:: rng.choice([-1, 1])]
+        shift = rng.choice([rng.normal(0, 0.2), -1.1, 1.1])  # of the width
+        first_zoom, growth = rng.uniform(0.7, 1.8), rng.uniform(-0.3, 1.3)
+        sway = cv2.blur(rng.normal(0, 0.06, (frames, 1)), (1, 9)).ravel()
+        for k, done in enumerate(progress):
+            matrix = cv2.getRotationMatrix2D((WIDTH / 2, HEIGHT / 2), 0, first_zoom * np.exp(growth * done))
+            matrix[0, 2] += WIDTH * (shift * done + sway[k])
+            cover = cv2.warpAffine(outline, matrix, (WIDTH, HEIGHT), borderMode=cv2.BORDER_REPLICATE)
+            for plane, target, step in zip(body, shot, (1, 2, 2), strict=True):
+                moved = cv2.warpAffine(
+                    plane[k], matrix / (1, 1, step), plane.shape[:0:-1], borderMode=cv2.BORDER_REFLECT
+                )
+                target[k] += cover[::step, ::step] * (moved - target[k])
 
     def _flashes(self, shot: Planes) -> None:
         """Flashes of a photographer, a strobe or lightning: the picture comes back."""

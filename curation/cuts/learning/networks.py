@@ -1,5 +1,7 @@
 """The networks of judge.py and verify.py, to be trained."""
 
+from typing import Any, Self
+
 import numpy as np
 import torch
 from torch import nn
@@ -63,6 +65,32 @@ class Second(nn.Module):
         self.layers = nn.ModuleList(_layer(before, after, stride) for before, after, stride in sizes)
         self.hidden = nn.Linear(2 * widths[-1], 32)
         self.last = nn.Linear(32, 1)
+        self._is_loaded = False
+
+    def load(self, weights: Weights) -> None:
+        """Take the parameters that `weights` has returned. They include the norms, whose statistics then stay fixed."""
+        stored = {name: torch.from_numpy(array).float() for name, array in weights.items()}
+        with torch.no_grad():
+            for name, (convolution, norm) in self._convolutions().items():
+                kernel = stored[name].unflatten(0, (3, 3, -1)).permute(3, 2, 0, 1)
+                next(convolution.parameters()).copy_(kernel)  # also where a parametrization hides it
+                norm.bias.copy_(stored[f"{name}_bias"])
+        for name, linear in self._linears().items():
+            linear.load_state_dict({"weight": stored[name].T, "bias": stored[f"{name}_bias"]})
+        self._is_loaded = True
+
+    def train(self, mode: bool = True) -> Self:
+        super().train(mode)
+        if self._is_loaded:
+            for _, norm in self._convolutions().values():
+                norm.eval()
+        return self
+
+    def _convolutions(self) -> dict[str, Any]:
+        return {"luma": self.luma, "chroma": self.chroma} | {f"conv{k}": each for k, each in enumerate(self.layers)}
+
+    def _linears(self) -> dict[str, nn.Linear]:
+        return {"hidden": self.hidden, "last": self.last}
 
     def forward(self, luma: torch.Tensor, chroma: torch.Tensor) -> torch.Tensor:
         x = torch.cat([functional.relu(self.luma(luma)), functional.relu(self.chroma(chroma))], 1)
@@ -75,12 +103,11 @@ class Second(nn.Module):
     def weights(self) -> Weights:
         """By the names and in the shapes that the program wants."""
         found: dict[str, torch.Tensor] = {}
-        layers = {"luma": self.luma, "chroma": self.chroma} | {f"conv{k}": each for k, each in enumerate(self.layers)}
-        for name, (convolution, norm) in layers.items():  # the norm is a factor and a shift, and becomes part of it
+        for name, (convolution, norm) in self._convolutions().items():  # the norm becomes a part of it
             scale = norm.weight / (norm.running_var + norm.eps).sqrt()
             kernel = (convolution.weight * scale[:, None, None, None]).permute(2, 3, 1, 0)
             found |= {name: kernel.reshape(-1, kernel.shape[-1]), f"{name}_bias": norm.bias - norm.running_mean * scale}
-        for name, linear in {"hidden": self.hidden, "last": self.last}.items():
+        for name, linear in self._linears().items():
             found |= {name: linear.weight.T, f"{name}_bias": linear.bias}
         return _stored(found)
 

@@ -21,6 +21,7 @@ from curation.cuts.learning.examples import Example, Examples
 from curation.cuts.learning.films import FILMS, read
 from curation.cuts.learning.networks import First, Second, Weights
 
+_FINE_TUNING = 0.2  # of the learning rates
 _TESTED = 20  # one example in so many is not learned from, but tells how well it goes
 _EASY, _EASY_KEPT = 0.97, 0.25  # of the hard cuts above this probability, the second network sees this fraction
 _UNKNOWN_FILMS = np.array([0.25, -0.65, -1.4, 0.1])  # corrects the regression for unseen videos; from the tuning videos
@@ -34,6 +35,9 @@ def main() -> None:
     parser.add_argument("--examples", type=int, default=6000, help="videos of 256 frames to compose (1 MB each)")
     parser.add_argument("--epochs", type=int, default=10)
     parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument(
+        "--start", type=Path, help="fine-tune the weights in this folder, instead of training from scratch"
+    )
     parser.add_argument("--calibrate", action="store_true", help="keep both networks; only learn how far to trust them")
     options = parser.parse_args()
     films = []
@@ -46,8 +50,7 @@ def main() -> None:
     torch.manual_seed(options.seed)
     maker, examples = Examples(films), list[Example]()
     if options.calibrate:
-        with np.load(verify.WEIGHTS) as weights:
-            second = dict(weights)
+        second = _read_weights(verify.WEIGHTS)
         second["calibration"] = calibrated(list(maker.filmed()), judge.published(), second)
         np.savez(options.output / verify.WEIGHTS.name, **second)  # type: ignore[arg-type]
         return
@@ -55,17 +58,25 @@ def main() -> None:
         examples.append(example)
         _tell(f"composing videos: {len(examples)} of {options.examples}", len(examples) == options.examples)
     examples += maker.filmed()
-    first = learn_first(examples, options.epochs)
+    if options.start:
+        first, earlier = (_read_weights(options.start / each.WEIGHTS.name) for each in (judge, verify))
+    else:
+        first, earlier = learn_first(examples, options.epochs), None
     # The second network learns from the first one's errors, so that one gets the rest of its training afterwards.
-    second = learn_second(examples, judge.Judge(first), options.epochs)
-    first = learn_first(examples, options.epochs, start=first)
+    second = learn_second(examples, judge.Judge(first), options.epochs, start=earlier)
+    first = learn_first(examples, options.epochs, start=first, rate_factor=_FINE_TUNING if options.start else 1)
     np.savez(options.output / judge.WEIGHTS.name, **first)  # type: ignore[arg-type]
     second["calibration"] = calibrated(list(maker.filmed()), judge.Judge(first), second)
     np.savez(options.output / verify.WEIGHTS.name, **second)  # type: ignore[arg-type]
     print(f"weights are in {options.output}")
 
 
-def learn_first(examples: list[Example], epochs: int, start: Weights | None = None) -> Weights:
+def _read_weights(path: Path) -> Weights:
+    with np.load(path) as weights:
+        return dict(weights)
+
+
+def learn_first(examples: list[Example], epochs: int, start: Weights | None = None, rate_factor: float = 1) -> Weights:
     """What each frame is, by its evidence and that of those around it. `start` are weights to continue from."""
     rows = torch.from_numpy(np.stack([each.evidence for each in examples]))
     labels = torch.from_numpy(np.stack([each.labels for each in examples])).long()
@@ -77,12 +88,12 @@ def learn_first(examples: list[Example], epochs: int, start: Weights | None = No
     def loss(chosen: np.ndarray) -> torch.Tensor:
         return functional.cross_entropy(network(rows[chosen].float()), labels[chosen], ignore_index=-1)
 
-    _learn("first network", network, loss, len(examples), epochs, batch=32, rate=4e-3)
+    _learn("first network", network, loss, len(examples), epochs, batch=32, rate=4e-3 * rate_factor)
     return network.weights()
 
 
-def learn_second(examples: list[Example], proposer: judge.Judge, epochs: int) -> Weights:
-    """Whether what the first network proposes is a transition, by its pictures."""
+def learn_second(examples: list[Example], proposer: judge.Judge, epochs: int, start: Weights | None = None) -> Weights:
+    """Whether what the first network proposes is a transition, by its pictures. `start` are weights to fine-tune."""
     rng = np.random.default_rng(0)
     samples = []
     for example in examples:
@@ -95,6 +106,8 @@ def learn_second(examples: list[Example], proposer: judge.Judge, epochs: int) ->
     seen = np.stack([pictures for pictures, _ in samples])
     right = torch.tensor([is_right for _, is_right in samples], dtype=torch.float32)
     network = Second()
+    if start:
+        network.load(start)
 
     def loss(chosen: np.ndarray) -> torch.Tensor:
         forwards, mirrored = rng.choice([1, -1], 2) if network.training else (1, 1)  # a transition stays one
@@ -102,7 +115,7 @@ def learn_second(examples: list[Example], proposer: judge.Judge, epochs: int) ->
         odds = network(*(torch.from_numpy(np.ascontiguousarray(each)).permute(0, 3, 1, 2) for each in planes))
         return functional.binary_cross_entropy_with_logits(odds, right[chosen])
 
-    _learn("second network", network, loss, len(seen), epochs, batch=64, rate=3e-3)
+    _learn("second network", network, loss, len(seen), epochs, batch=64, rate=3e-3 * (_FINE_TUNING if start else 1))
     return network.weights()
 
 

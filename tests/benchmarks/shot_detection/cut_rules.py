@@ -6,7 +6,8 @@
   without those that the networks were trained on. Up to 1,200 frames of each count.
 - `single`: the tuning part of single_shots.json.
 - `rare`: edits that are too rare in those videos, composed from the single shots: jump cuts with the same framing,
-  dissolves of four seconds and in one panel, fades that a cut interrupts, and cuts under a flash or a whip.
+  also to a darker take, dissolves of four seconds and in one panel, fades that a cut interrupts, and cuts under a
+  flash or a whip.
 - `sweep`: the cells of cut_sweep.py that have graphics, from the shots of the validation videos.
 
 A clip is delivered if it is long enough, and its `continuity` passes the preset `clean`. A transition is left if a
@@ -48,6 +49,7 @@ LOST_S = 0.25
 INVISIBLE = 0.1  # of a gradual transition, at either end
 SWEEP_SHOTS = 6
 RARE_PAIRS, RARE_FPS = 24, 25
+DARKER = 0.6
 Frames = tuple[float, float]
 
 
@@ -86,7 +88,6 @@ RULES = {
     "held frames are skipped": (_transitions, "new_frames", lambda thumbs, _: np.arange(len(thumbs))),
     "the networks run at 6 fps too": (_transitions, "_slow", nothing),
     "colours weigh a proposal": (Content, "weigh", lambda _, candidate: candidate),
-    "a passing object": (Content, "is_passing_object", lambda *_: False),
     "the paper's passes": (Content, "passes", nothing),
     "jump cuts": (_transitions, "jump_cuts", nothing),
     "blends": (_transitions, "blends", nothing),
@@ -168,9 +169,12 @@ def rare_edits(one: np.ndarray, other: np.ndarray) -> dict[str, tuple[np.ndarray
 
     collage, black = one.copy(), np.where(np.arange(one.shape[1]) < WIDTH * HEIGHT, 16, 128)
     luma(collage)[..., : WIDTH // 3] = luma(dissolved(other, 40, 60))[..., : WIDTH // 3]
+    darker = one[55:95].copy()
+    luma(darker)[:] = DARKER * luma(darker)
     around_cut = hidden_cuts.SIDE - 3, hidden_cuts.SIDE + 3
     return {
         "jump": (np.concatenate([one[:40], one[55:95]]), (40, 40)),
+        "darker": (np.concatenate([one[:40], darker]), (40, 40)),
         "slow": (dissolved(other, 25, 125), (25, 125)),
         "panel": (collage[:100], (40, 60)),
         "fade": (np.concatenate([dissolved(black, 40, 85)[:70], other[:30]]), (43, 70)),

@@ -72,9 +72,8 @@ def test_graphics_hide_no_cut_and_make_none(graphics):
     assert cuts(under(graphics, man())) == []
 
 
-def test_blurred_bars_are_cropped():
-    cropped = without_bars(under(blurred_bars, man()))
-    assert np.corrcoef(luma(cropped).ravel(), luma(man()).ravel())[0, 1] > 0.8
+def test_blurred_bars_hide_no_cut():
+    assert (187, 187) in cuts(under(blurred_bars, thumbs_of("bikes.mp4")))
     assert np.array_equal(without_bars(man()), man())
 
 

@@ -80,6 +80,11 @@ def test_teaching_is_one_command(
     with np.load(tmp_path / "weights" / "judge.npz") as weights:
         shares = judge.Judge(dict(weights)).of(evidence(np.zeros((9, THUMB_BYTES), np.uint8)))
     assert shares.sum(1) == pytest.approx(np.ones(9))
+    monkeypatch.setattr(sys, "argv", [*command, "--start", str(judge.WEIGHTS.parent)])
+    train.main()
+    for packaged, layer in ((judge.WEIGHTS, "block0"), (verify.WEIGHTS, "conv0")):
+        with np.load(packaged) as before, np.load(tmp_path / "weights" / packaged.name) as after:
+            assert np.corrcoef(before[layer].ravel(), after[layer].ravel())[0, 1] > 0.99
     (tmp_path / "calibrated").mkdir()
     monkeypatch.setattr(sys, "argv", ["train", str(tmp_path), "-o", str(tmp_path / "calibrated"), "--calibrate"])
     train.main()

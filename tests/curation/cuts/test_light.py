@@ -16,9 +16,9 @@ from tests.media import film
 LUMA = WIDTH * HEIGHT
 
 
-def thumbs_of(name):
+def thumbs_of(name, count=60):
     with av.open(str(film(name))) as video:
-        return np.stack([thumb(frame) for frame in islice(video.decode(video=0), 60)])
+        return np.stack([thumb(frame) for frame in islice(video.decode(video=0), count)])
 
 
 def before_still_scenery(subject, rows, columns):
@@ -43,6 +43,14 @@ def in_yellow_light(thumbs):
     lit[:, :LUMA] = 1.5 * lit[:, :LUMA] + glare.ravel()
     lit[:, LUMA:] = lit[:, LUMA:] + np.repeat([-50, 20], LUMA // 4)
     return lit
+
+
+def test_a_lamp_that_blinks_is_no_cut():
+    thumbs = dark_thumbs("carphone_pristine.mp4")
+    thumbs[20:30] = in_yellow_light(thumbs[20:30])
+    accepted, rejected = transitions(thumbs, 30, 0.5)
+    assert accepted == []
+    assert all(each.probability < 0.2 for each in rejected)
 
 
 def test_a_cut_into_that_light_is_found():
@@ -75,3 +83,12 @@ def test_still_scenery_around_a_small_subject_is_no_bar():
     thumbs = subject[[45] * len(subject)]
     luma(thumbs)[:, 13:23, 24:40] = luma(subject)[:, 13:23, 24:40]
     assert np.array_equal(without_bars(thumbs), thumbs)
+
+
+@pytest.mark.parametrize("gain", [1, 0.8])
+def test_missing_time_is_a_cut_in_any_exposure_and_the_exposure_alone_is_none(gain):
+    thumbs = thumbs_of("carphone_pristine.mp4", 110)
+    luma(thumbs)[50:] = gain * luma(thumbs)[50:]
+    assert transitions(thumbs, 30, 0.5)[0] == []
+    accepted, _ = transitions(np.concatenate([thumbs[:40], thumbs[70:]]), 30, 0.5)
+    assert [(each.start, each.end) for each in accepted] == [(40, 40)]

@@ -4,6 +4,7 @@ import re
 import subprocess
 from pathlib import Path
 
+import av
 import cv2
 import numpy as np
 import pytest
@@ -11,14 +12,15 @@ import pytest
 from curation.cuts import detector
 from curation.cuts.cascade import detector as learned
 from curation.cuts.cascade._jumps import jump_cuts
+from curation.cuts.cascade._transitions import transitions
 from curation.cuts.cut import Cut
-from curation.cuts.pairs import HEIGHT, WIDTH
+from curation.cuts.pairs import HEIGHT, WIDTH, thumb
 from curation.dataset.segment import Segment
 from curation.scorers.overlays._repair import POSSIBLE_CUT
 from curation.source import SourceSettings, SourceStage
 from curation.video.probe import probe
 from tests.curation.cuts.cut_films import SIZE, spans
-from tests.media import Join, Shot, film, make_film, small_bikes
+from tests.media import Join, Shot, film, film_frames, make_film, small_bikes
 
 JUMP = "[0]select='not(between(n,40,69))',setpts=N/FRAME_RATE/TB"
 SMEAR = ",".join(f"avgblur={3 * 2**k}:sizeY=1:enable='between(n,{50 + k},{57 - k})'" for k in range(4))
@@ -162,3 +164,13 @@ def test_continuity_shows_a_cut_that_the_detector_left(
     assert re.fullmatch(r"paper|cascade@\d+(\+[0-9a-f]{8}){2}", report.row["detector"])
     assert (clip.row["continuity"] >= 0.85) == one_shot
     assert clip.row["camera_model"].startswith("camera_network@2+")
+
+
+@pytest.mark.parametrize("name", ["bigbuckbunny.mp4", "bikes.mp4"])
+def test_a_pan_by_the_width_of_the_frame_is_no_transition(name: str) -> None:
+    scene = cv2.resize(film_frames(name, 1)[0], (512, 288), interpolation=cv2.INTER_AREA)
+    progress = np.clip((np.arange(100) - 30) / 38, 0, 1)
+    lefts = np.rint(128 * (1 - np.cos(np.pi * progress))).astype(int)
+    frames = (av.VideoFrame.from_ndarray(scene[72:216, left : left + 256].copy()) for left in lefts)
+    accepted, _ = transitions(np.stack([thumb(frame) for frame in frames]), 25, 0.5)
+    assert accepted == []
