@@ -10,6 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.clips.clean_range import clean_range
+from curation.clips.delivery import CROP_SUBJECT, is_ample
 from curation.clips.mask import OVERLAY_BOXES
 from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
 _MIN_SIDE_PX = 16
 _SAMPLED_FPS = 2
+_SCRAP_LOSS = 0.5
 _ROUNDING_S = 0.001  # of the stored times of overlays
 
 
@@ -130,7 +132,7 @@ class ClipFrames(Mapping[str, Any]):
     def scene(self, row: Mapping[str, Any]) -> Scene:
         """Return the frames in the clean rectangle and range of this row. Scorers share it, and what it derives."""
         box = clean_box(row, *self.sampled.shape[1:])
-        if box is None or box.area < 0.5 * self.picture.area:  # a scrap between titles says little about the clip
+        if box is None or self._is_scrap(box, row):
             box = self.picture
         key = box, clean_range(row)
         if key not in self._scenes:
@@ -140,6 +142,12 @@ class ClipFrames(Mapping[str, Any]):
             overlays = _overlay_boxes(row, self.sampled.shape[1:], box)
             self._scenes[key] = Scene(box.of(inside.sampled), in_run.of(inside.run), times_s, row["rate_fps"], overlays)
         return self._scenes[key]
+
+    def _is_scrap(self, box: Box, row: Mapping[str, Any]) -> bool:
+        """Return whether a clean rectangle is what titles leave over, which says little about the clip."""
+        loss = 1 - box.area / self.picture.area
+        sides_px = np.multiply(self.picture_px, (box.width / self.picture.width, box.height / self.picture.height))
+        return loss > _SCRAP_LOSS and not is_ample(loss, sides_px.min(), row.get(CROP_SUBJECT) or 0)
 
     @cached_property
     def _scenes(self) -> dict[object, Scene]:

@@ -39,7 +39,9 @@ class Scene:
 
     @cached_property
     def stillness(self) -> float:
-        """The fraction of the time in which only a still image or noise shows. It needs two frames."""
+        """The fraction of the time in which only a still image or noise shows. Raises CannotScore: `too_short`."""
+        if min(len(self.sampled), len(self.run)) < 2:
+            raise CannotScore("too_short", "motion shows between two frames")
         return max(still_fraction(self.sampled, self.overlays), snow_fraction(self.run))
 
     @cached_property

@@ -112,7 +112,7 @@ class _Shots:
         overview = SourceLuma(self.info)
         for name in reversed(self._ranges):  # of a stretch in two ranges, the earlier frame counts
             overview.spread |= self._spread[name]
-        return source_layout(overview.frames(), has_cuts=bool(self.found.cuts))
+        return source_layout(overview.frames())
 
     def frames(self, wanted: Range) -> tuple[FilmFrames, SourceLuma]:
         """For the scores of these frames: all that shot detection has kept of them, on whichever worker it ran."""

@@ -8,6 +8,7 @@ from curation.weights.packaged import file_sha256
 
 HASH_DIGITS = 8
 
+_CROP_AREA = "crop_area@12+436b1202+ada48d64"
 _STILL_VALID = {
     "camera_network": "camera_network+0194e005",
     "camera_network+418cfa2c": "camera_network@2+418cfa2c",
@@ -17,13 +18,13 @@ _STILL_VALID = {
     "continuity@5": "continuity@6",
     "picture_area@1": "picture_area@3",
     "picture_area@2": "picture_area@3",
-    "crop_area@5+979224b2+2c336996": "crop_area@12+979224b2+ada48d64",
-    "crop_area@6+979224b2+2c336996": "crop_area@12+979224b2+ada48d64",
-    "crop_area@7+979224b2+ada48d64": "crop_area@12+979224b2+ada48d64",
-    "crop_area@8+979224b2+ada48d64": "crop_area@12+979224b2+ada48d64",
-    "crop_area@9+979224b2+ada48d64": "crop_area@12+979224b2+ada48d64",
-    "crop_area@10+979224b2+ada48d64": "crop_area@12+979224b2+ada48d64",
-    "crop_area@11+979224b2+ada48d64": "crop_area@12+979224b2+ada48d64",
+    "crop_area@5+979224b2+2c336996": _CROP_AREA,
+    "crop_area@6+979224b2+2c336996": _CROP_AREA,
+    "crop_area@7+979224b2+ada48d64": _CROP_AREA,
+    "crop_area@8+979224b2+ada48d64": _CROP_AREA,
+    "crop_area@9+979224b2+ada48d64": _CROP_AREA,
+    "crop_area@10+979224b2+ada48d64": _CROP_AREA,
+    "crop_area@11+979224b2+ada48d64": _CROP_AREA,
     "shared_jitter": "camera_path",
     "shared_jitter@2": "camera_path",
 }

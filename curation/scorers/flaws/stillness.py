@@ -20,6 +20,7 @@ _GAP, _SLOW_GAP = 2, 6  # frames
 _STILL_LEVELS, _NEW_SLIDE_LEVELS = 3, 30  # over `_SLOW_GAP`, tuning stills changed by under 2 levels, or by over 45
 _AGREEMENT = 0.5  # in a still image, most corners move together
 _WINDOW_PX, _BORDER_PX = (11, 11), 4
+_FLASH_LEVELS = 20
 _CODING_LEVELS = 2  # by which a repeated frame differs after compression
 _MOST_NOISE = 3.0  # levels; a scene that changes more than this everywhere is moving
 _NOISE_PEAK = 2.5  # the most that noise changes a window, over what it changes the usual one
@@ -61,6 +62,9 @@ def snow_fraction(run: Luma) -> float:
 
 def _unexplained(before: Luma, after: Luma, scene: Mask) -> float:
     """Return the largest local change of the scene, in levels, that no pan, zoom, light or noise explains."""
+    if abs(cv2.mean(before)[0] - cv2.mean(after)[0]) > _FLASH_LEVELS:  # the tracker cannot follow through a flash
+        darker, after = sorted((before, after), key=np.mean)  # what a flash has made white cannot be restored
+        before = _relit(darker, after, scene)
     warped = aligned(before, after, agreement=_AGREEMENT, mask=scene)
     change = _largest_change(warped, after, scene)
     if change >= _STILL_LEVELS and warped is not before:  # changing light misleads the tracker

@@ -6,16 +6,16 @@ The constants were chosen on the tuning part of tests/benchmarks/clean_clips/cle
 """
 
 import itertools
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 import cv2
 import numpy as np
 
-from curation.scorers.overlays._regions import FindText, Region, read_lines
-from curation.scorers.overlays._repair import CERTAIN, LIKELY, Overlay, Timeline
-from curation.scorers.overlays.bars import Box, Luma, evenly
+from curation.scorers.overlays._regions import FindText, read_lines
+from curation.scorers.overlays._repair import LIKELY, Overlay, Timeline
+from curation.scorers.overlays.bars import Box, Luma
 
 _REACH = 4  # steps on each side that a step is compared with; bridges repeated frames
 _TIMES, _LEVELS = 1.5, 12  # a pixel jumps if its step exceeds so many times those, plus grey levels
@@ -25,7 +25,6 @@ _FEWEST_PX = 24  # that jump in a tiny frame
 _ALONE = 0.5  # of the jumping pixels lie in the changed line; a cut or a flash has them everywhere
 _HIGHEST, _FLAT = 0.25, 1.5  # a changed word's height over the frame's, and its width over its height
 _MOST_READ = 3  # sudden changes of a clip
-_READ_FRAMES = 2  # of a doubtful region
 _AROUND_PX = 16  # above and below a change
 _COVERED = 0.8  # of a change, by a known overlay
 _IN_LINE = 0.4  # of a change, by a line of text
@@ -53,16 +52,6 @@ class ChangingText:
     timeline: Timeline
     picture: Box
     read_text: FindText
-
-    def in_regions(self, regions: Iterable[Region]) -> list[Overlay]:
-        """Return the whole lines of the doubtful regions whose text changes. The network has missed other words."""
-        doubtful = (each for each in regions if each.cues.get("changing_text") and each.probability < CERTAIN)
-        return [
-            overlay
-            for region in doubtful
-            for at in evenly(np.flatnonzero(region.shown), _READ_FRAMES).tolist()
-            for overlay in self._lines(region.box, at, self.timeline.whole)
-        ]
 
     def at_sudden_changes(self, run: Luma, known: Sequence[Overlay]) -> list[Overlay]:
         """Return the lines that come or go at once, and that the `known` overlays do not cover.

@@ -71,7 +71,7 @@ class CloseUp:
         if source is None or source.frames is None:
             return None
         shared = None if source.shared is None else self._enlarged(source.shared)
-        return SourceLayout(whole, shared, np.stack([self._enlarged(each) for each in source.frames]), source.has_cuts)
+        return SourceLayout(whole, shared, np.stack([self._enlarged(each) for each in source.frames]))
 
     def _enlarged(self, image: np.ndarray) -> np.ndarray:
         return cv2.resize(self.seen.picture.of(image), self._size)

@@ -4,16 +4,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-import numpy as np
-from numpy.typing import NDArray
-
 from curation.scorers.overlays._changing_text import ChangingText
 from curation.scorers.overlays._insets import corner_inset
 from curation.scorers.overlays._network import KINDS, Prediction
 from curation.scorers.overlays._phone import CONTROLS, floating_button, home_bar
 from curation.scorers.overlays._regions import FindText, Region
 from curation.scorers.overlays._repair import Overlay, Timeline
-from curation.scorers.overlays._scene_motion import SceneMotion
 from curation.scorers.overlays.agencies import agency_mark
 from curation.scorers.overlays.bars import Box, Luma
 
@@ -34,7 +30,7 @@ class View:
         frames: the searched frames of a clip, which have the timeline's `numbers`.
         picture: the image inside the bars.
         run: tiny copies of all its frames, if it has them.
-        prediction, all_regions: what the network sees in `frames`.
+        prediction, regions: what the network sees in `frames`.
         known: overlays that count as found.
         read_text: finds only lines whose characters can be read.
         button_of_source: finds a phone's floating button in the frames of the whole video.
@@ -45,15 +41,10 @@ class View:
     timeline: Timeline
     run: Luma | None
     prediction: Prediction
-    all_regions: Sequence[Region]
+    regions: Sequence[Region]
     known: Sequence[Overlay]
     read_text: FindText
     button_of_source: Callable[[], Box | None]
-
-    @cached_property
-    def regions(self) -> list[Region]:
-        """The network's regions that do not belong to the scene."""
-        return self.without_scenery(self.all_regions, np.arange(len(self.frames)))
 
     @cached_property
     def corner_inset(self) -> Box | None:
@@ -68,15 +59,8 @@ class View:
         button = floating_button(self.frames) or self.button_of_source()
         return [box for box in (button, home_bar(self.frames)) if box]
 
-    def without_scenery(self, regions: Sequence[Region], places: NDArray[np.int64]) -> list[Region]:
-        """Leave out the regions that belong to the scene. They were found in the `frames` at these places."""
-        if self.run is None:
-            return list(regions)
-        return SceneMotion(self.frames, self.timeline.numbers, self.run).without_scenery(regions, places)
-
-    def overlay(self, box: Box, probability: float, during: tuple[range, ...] | None = None) -> Overlay:
-        """Return an overlay with a margin around this box. By default it shows in the whole clip."""
-        during = (self.timeline.whole,) if during is None else during
+    def overlay(self, box: Box, probability: float, during: tuple[range, ...]) -> Overlay:
+        """Return an overlay with a margin around this box."""
         return Overlay(box.grown(_MARGIN_PX, _MARGIN_PX).within(self.picture), probability, during)
 
 
@@ -109,12 +93,12 @@ def _known(view: View, found: Sequence[Overlay]) -> list[Overlay]:
 
 def _by_shape(view: View, found: Sequence[Overlay]) -> list[Overlay]:
     boxes = agency_mark(view.frames, view.picture), view.corner_inset, *view.phone_controls
-    return [view.overlay(box, MATCHED) for box in boxes if box and box.within(view.picture).area]
+    return [
+        view.overlay(box, MATCHED, (view.timeline.whole,)) for box in boxes if box and box.within(view.picture).area
+    ]
 
 
 def _changing_text(view: View, found: Sequence[Overlay]) -> list[Overlay]:
-    changing = ChangingText(view.frames, view.timeline, view.picture, view.read_text)
-    lines = changing.in_regions(view.regions)
-    if view.run is not None:
-        lines += changing.at_sudden_changes(view.run, [*found, *lines])
-    return lines
+    if view.run is None:
+        return []
+    return ChangingText(view.frames, view.timeline, view.picture, view.read_text).at_sudden_changes(view.run, found)

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from curation.scorers.overlays._network import CELL_PX
 from curation.scorers.overlays._planes import Edges
-from curation.scorers.overlays._temporal_cues import changes_alone, detail_of, is_fixed_camera, moves
+from curation.scorers.overlays._temporal_cues import detail_of, is_fixed_camera, moves
 from curation.scorers.overlays.bars import Box, Luma
 
 FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
@@ -22,10 +22,9 @@ Masks = NDArray[np.float32]
 
 WEIGHTS = {
     "bias": -3.65,
-    "peak": 0.69,
+    "peak": 0.66,
     "text": 1.31,
     "lasting_text": 0.46,
-    "changing_text": 1.5,
     "moving": -1.3,
     "faint_line": 5.2,
     "shared_mark": 2.5,
@@ -41,29 +40,20 @@ _AROUND_PX = 48, 16
 _CORNER, _OFF_CENTRE = 0.325, 0.04  # of the side
 _CHANGE_LEVELS = 25  # of the scene behind a faint line, over the clip
 _SAME = 0.25  # correlation of a shared mark with a clip that shows it
-_INSIDE = 0.9  # of a region that is a part of a fixed overlay
 _WIDE = 0.3  # of the width
 _SHARED_LEVELS, _SHARED_FACTOR = 0.8, 8  # a mark's detail exceeds this sum of levels and of the usual detail
 _SHARED_GAIN = 12  # with which the text detector sees a mark of a few levels
 _HIGHEST_MARK = 0.33  # of the height; the outline of a lone object before a fixed camera can pass for a huge letter
-_SEAM_LEVELS, _PLATE_REACH = 4, 0.2  # the reach is of the height
-_SEAM_PX = 4  # rows over which the edge of a banner is blurred
 _FINE = 4  # masks are enlarged so many times, to find edges inside their cells
 
 
 @dataclass(frozen=True)
 class Region:
-    """A possible overlay.
-
-    Attributes:
-        shown: in which of the frames it may be there.
-        clearest: the frame that shows it best; None if it was found in many frames together.
-    """
+    """A possible overlay, and in which of the frames it may be `shown`."""
 
     box: Box
     cues: dict[str, float]
     shown: NDArray[np.bool_]
-    clearest: int | None = None
 
     @property
     def probability(self) -> float:
@@ -71,21 +61,9 @@ class Region:
         return _probability(self.cues)
 
 
-def find_regions(
-    masks: Masks,
-    frames: Luma,
-    shared: Edges | None,
-    picture: Box,
-    find_text: FindText,
-    fixed: Sequence[Region] = (),
-) -> list[Region]:
-    """`masks` cover `picture` in each of the frames. `shared`: see `SourceLayout`.
-
-    The source's `fixed` overlays that these frames show are not judged again, so all its shots agree on them.
-    """
+def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box, find_text: FindText) -> list[Region]:
+    """Return the regions of `masks`, which cover `picture` in each of the frames. `shared`: see `SourceLayout`."""
     mean = _sharpened_mean(frames)
-    fixed = [each for each in fixed if _touches(each.box, [picture])]
-    fixed = [each for each in fixed if shared is not None and _shows(mean, shared, each.box)]
     wide = _wide_lines(mean, picture, find_text)
     marks = [] if shared is None else _shared_marks(masks, mean, shared, picture, find_text)
     found = list(patches(masks, masks.max(axis=0) / _OUTLINE, picture))
@@ -97,10 +75,8 @@ def find_regions(
     if is_fixed_camera(frames, shared, picture, (box for box, _ in found)):
         found = [(box, peaks) for box, peaks in found if peaks.max() >= _SURE]
     found += [(line, np.zeros(1, np.float32)) for line in wide if not _touches(line, (box for box, _ in found))]
-    regions = [Region(each.box.within(picture), each.cues, np.ones(len(frames), bool)) for each in fixed]
+    regions = []
     for box, peaks in found:
-        if any(box.within(each.box.grown(CELL_PX, CELL_PX)).area > _INSIDE * box.area for each in fixed):
-            continue
         frame = frames[peaks.argmax()]
         lines = _lines(frame, box, picture, find_text) if peaks.max() > _OUTLINE or box in wide else []
         lasting = _lines(mean, box, picture, find_text) if peaks.mean() > _FAINT_OUTLINE else []
@@ -119,11 +95,9 @@ def find_regions(
         cues["centred_line"] = is_text and _is_centred_line(whole, picture)
         cues["corner_text"] = is_text and _is_in_corner(whole, picture)
         cues["moving"] = moves(whole, int(peaks.argmax()), frames, picture)
-        cues["changing_text"] = bool(lines) and changes_alone(whole, frame, frames, picture)
         is_faint = peaks.max() < _OUTLINE or cues["shared_mark"]
         shown = np.ones(len(frames), bool) if is_faint else _shown(whole.of(frames), peaks)
-        clearest = None if is_faint or cues["faint_line"] else int(peaks.argmax())
-        regions.append(Region(_with_plate(whole, frame, picture) if lines else whole, cues, shown, clearest))
+        regions.append(Region(whole, cues, shown))
     return regions
 
 
@@ -213,31 +187,6 @@ def _is_lone(shared: Edges | None, marks: Sequence[Box], picture: Box) -> bool:
     assert shared is not None
     inside = sum(np.abs(mark.of(shared)).sum() for mark in marks)
     return bool(2 * inside > np.abs(picture.grown(-4, -4).of(shared)).sum())
-
-
-def _with_plate(box: Box, frame: Luma, picture: Box) -> Box:
-    """Text with the banner behind it: plain rows above or below, up to a straight edge along all of it."""
-    rows = Box(box.left, picture.top, box.right, picture.bottom).of(frame).astype(np.int16)
-    is_plain = (np.abs(np.diff(rows)) <= 2).mean(axis=1) > 0.95
-    is_seam = np.pad((np.abs(rows[_SEAM_PX:] - rows[:-_SEAM_PX]) > _SEAM_LEVELS).mean(axis=1) > 0.6, _SEAM_PX // 2)
-
-    def end(start: int, step: int) -> int:
-        for row in range(start, start + step * round(_PLATE_REACH * len(rows)), step):
-            if not 0 <= row < len(rows) or not (is_plain[row] or is_seam[row]):
-                break
-            if is_seam[row]:
-                return row + step
-        return start
-
-    top, bottom = end(box.top - picture.top, -1), end(box.bottom - picture.top, 1)
-    plate = Box(box.left, picture.top + top, box.right, picture.top + bottom)
-    if box.top - plate.top < _SEAM_PX:
-        return plate
-    # A banner is often longer than its text, and a crop beside the text would leave the rest.
-    row = picture.of(frame)[top + _SEAM_PX].astype(np.int16)
-    steps = picture.left + np.flatnonzero(np.abs(row[2:] - row[:-2]) > _SEAM_LEVELS)
-    left, right = steps[steps < box.left].max(initial=picture.left), steps[steps > box.right].min(initial=picture.right)
-    return plate._replace(left=int(left), right=int(right))
 
 
 def _sharpened_mean(frames: Luma) -> Luma:

@@ -1,4 +1,4 @@
-"""An overlay stays in its place, and changes while the scene does not."""
+"""An overlay stays in its place, which says little if the scene does so too."""
 
 from collections.abc import Iterable
 
@@ -13,9 +13,6 @@ _AROUND_PX = 24
 _TRACKED_FRAMES = 4
 _MATCH, _BETTER_MATCH = 0.5, 0.15  # correlations: of the same detail, and what a shift must add
 _MOVED = 0.3  # of the tracked frames
-_CHANGE_LEVELS = 30
-_LEAST_CHANGE = 0.08  # of a text's pixels
-_TIMES_THE_SCENE = 4  # what moves in the scene changes its surroundings too
 _MARK_PX = 8  # around a region or beside a bar, which may belong to it
 _SAME_SCENERY = 0.35  # correlation of detail; tuning videos with faint marks stay below 0.15
 
@@ -32,18 +29,6 @@ def moves(box: Box, number: int, frames: Luma, picture: Box) -> bool:
 
     others = evenly(np.delete(near.of(frames), number, axis=0), _TRACKED_FRAMES)
     return sum(map(is_aside, others)) > _MOVED * len(others)
-
-
-def changes_alone(box: Box, frame: Luma, frames: Luma, picture: Box) -> bool:
-    """Return whether one of the frames differs from `frame` inside the box, and hardly around it."""
-    near = box.grown(_AROUND_PX, _AROUND_PX).within(picture)
-    if near == box:
-        return False
-    has_changed = np.abs(near.of(frames).astype(np.int16) - near.of(frame)) > _CHANGE_LEVELS
-    inside = box.moved(-near.left, -near.top).of(has_changed).sum(axis=(1, 2))
-    around = has_changed.sum(axis=(1, 2)) - inside
-    needed = _LEAST_CHANGE + _TIMES_THE_SCENE * around / (near.area - box.area)
-    return bool((inside / box.area > needed).any())
 
 
 def is_fixed_camera(frames: Luma, shared: Edges | None, picture: Box, boxes: Iterable[Box]) -> bool:

@@ -7,11 +7,9 @@ part of tests/benchmarks/clean_clips/clean.py.
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import NamedTuple
 
 import cv2
 import numpy as np
-from numpy.typing import NDArray
 
 from curation.scorers.flaws.ranges import Flaw
 from curation.scorers.overlays._crop import Cropper, main_faces
@@ -22,7 +20,7 @@ from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._phone import floating_button
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays._regions import Region, find_regions, patches
-from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Overlay, Timeline, best_repair
+from curation.scorers.overlays._repair import CERTAIN, LIKELY, Overlay, Repair, Timeline, best_repair
 from curation.scorers.overlays._searched import AllFrames, searched_frames
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
@@ -31,13 +29,10 @@ from curation.scorers.text.text_area import PPOCRTextArea
 
 _MARKED_INSET = 0.35  # the mean of the network's masks
 _CHECKED_FRAMES, FACE_FRAMES = 3, 4
-_CROPS = 2  # a crop that still shows a likely overlay is made once more
 _SURE_TEXT = 0.6
-_LARGEST_AGAIN = 0.8  # of the crop; a larger region in it is the scene, taken for an inset
-_LARGEST_FIXED = 0.15  # of the image; a larger region has joined the titles of several shots
 _PURE_BLACK = 20  # gray levels; twice-converted black is 16
 _LARGEST_LOGO, _OFF_CENTRE = 0.5, 0.05  # of the image, and of its width
-_SMALLEST_CHECKED = 0.3  # of the image; nobody wants a smaller crop, unless the video is large
+_SMALLEST_CHECKED = 0.25  # of the image; `crop: auto` accepts no smaller crop
 
 
 @dataclass(frozen=True, eq=False)
@@ -47,7 +42,7 @@ class SourceLayout:
     picture: Box
     shared: Edges | None
     frames: Luma | None = None
-    has_cuts: bool = False
+    has_cuts: bool = False  # for released programs
 
 
 def source_layout(frames: Luma, has_cuts: bool = False) -> SourceLayout | None:
@@ -85,13 +80,6 @@ class Findings:
     subject: float = 1.0
 
 
-class _Look(NamedTuple):
-    """What the network has seen in a part of the frames."""
-
-    prediction: Prediction
-    part: Box
-
-
 class OverlaySearch:
     """Looks at clips of two frames or more."""
 
@@ -99,8 +87,7 @@ class OverlaySearch:
         self._network, self._find_text = network, PPOCRTextArea(surely=_SURE_TEXT).boxes
         self._read_text = FastTextArea(large=0, small_print=False).boxes
         self._face_network = FaceNetwork()
-        self._fixed_in = lru_cache(maxsize=1)(self._find_fixed)  # the clips of a source come one after another
-        self._button_in = lru_cache(maxsize=1)(_button_of_source)
+        self._button_in = lru_cache(maxsize=1)(_button_of_source)  # the clips of a source come one after another
 
     def search(
         self,
@@ -124,8 +111,7 @@ class OverlaySearch:
         timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
         frames, timeline = searched_frames(frames, timeline, clip)
         shared = source.shared if source else None
-        fixed = self._fixed_in(source) if source else []
-        prediction, regions = self.look(frames, shared, picture, range(len(frames)), fixed=fixed)
+        prediction, regions = self.look(frames, shared, picture, range(len(frames)))
         run, button = clip.run if clip else None, partial(self._button_in, source)
         view = View(frames, picture, timeline, run, prediction, regions, known, self._read_text, button)
         return self._repair(view, find_overlays(view), with_flawed_frames(view), shared, size_px)
@@ -133,42 +119,47 @@ class OverlaySearch:
     def _repair(
         self, view: View, found: list[Overlay], timeline: Timeline, shared: Edges | None, size_px: Sequence[float]
     ) -> Findings:
-        """Choose the rectangle and the frames to keep. A crop is searched again, which may add to `found`."""
+        """Choose the rectangle and the frames to keep."""
         frames, picture = view.frames, view.picture
-        may_crop = any(each.probability >= POSSIBLE for each in found)
+        may_crop = any(each.probability >= LIKELY for each in found)
         faces = self._faces(view, found, may_crop)
         subject = np.ones((picture.height, picture.width), np.float32)
         if may_crop:
             subject = subject_weights(frames, picture, _certain(found))
         cropper = Cropper(picture, faces, subject, size_px)
-        last_crop = None
-        # A plate or a second line can look like scenery beside an overlay, and show once that is gone.
-        for _ in range(_CROPS):
-            repair = best_repair(picture, found, timeline, cropper)
-            kept = np.flatnonzero((timeline.numbers >= repair.frames.start) & (timeline.numbers < repair.frames.stop))
-            crop = repair.rectangle
-            is_wanted = crop.area >= _SMALLEST_CHECKED * picture.area or cropper.leaves_enough(crop)
-            if crop == picture or not is_wanted or len(kept) < 2:
-                break
-            numbers = evenly(np.arange(len(kept)), _CHECKED_FRAMES).tolist()
-            prediction, regions = self.look(frames[kept], shared, crop, numbers)
-            last_crop = _Look(prediction, crop)
-            regions = [each for each in regions if each.box.area < _LARGEST_AGAIN * crop.area]
-            again = [view.overlay(each.box, each.probability) for each in view.without_scenery(regions, kept[numbers])]
-            found += again
-            if all(each.probability < LIKELY for each in again):
-                break
+        repair = best_repair(picture, found, timeline, cropper)
         return Findings(
             overlays=_certain(found),
             rectangle=repair.rectangle,
             left=repair.left_of(found),
-            kinds=_kinds_of_kept(view, kept if len(kept) else np.arange(len(frames)), last_crop),
+            kinds=self._kinds_of_kept(view, repair, shared),
             faces=_around_main(faces),
             frames=repair.frames,
             possible=found,
             flawed=timeline.flawed,
             subject=cropper.subject_in(repair.rectangle),
         )
+
+    def _kinds_of_kept(self, view: View, repair: Repair, shared: Edges | None) -> dict[str, float]:
+        """Return what kind of clip a repair leaves."""
+        numbers = view.timeline.numbers
+        kept = np.flatnonzero((numbers >= repair.frames.start) & (numbers < repair.frames.stop))
+        if not len(kept):
+            kept = np.arange(len(numbers))
+        prediction, part = view.prediction, view.picture
+        kinds, shown = _kinds(prediction.kinds[kept]), part.of(view.frames[kept])
+        is_cropped = _SMALLEST_CHECKED * part.area <= repair.rectangle.area < part.area
+        if kinds["inset"] > SUSPECTED_INSET and is_cropped and len(kept) > 1:  # the crop may have removed it
+            part, some = repair.rectangle, evenly(np.arange(len(kept)), _CHECKED_FRAMES).tolist()
+            prediction = self._predict(view.frames[kept], shared, part, some)
+            kinds["inset"] = _kinds(prediction.kinds)["inset"]
+        if kinds["inset"] > SUSPECTED_INSET and not view.corner_inset:
+            marked = patches(prediction.overlay, prediction.overlay.mean(axis=0) / _MARKED_INSET, part)
+            if not has_straight_outline(shown, [box.moved(-view.picture.left, -view.picture.top) for box, _ in marked]):
+                kinds["inset"] = SUSPECTED_INSET
+        if is_on_black(shown):
+            kinds["title_card"] = max(kinds["title_card"], MATCHED)
+        return kinds
 
     def look(
         self,
@@ -181,23 +172,16 @@ class OverlaySearch:
     ) -> tuple[Prediction, list[Region]]:
         """Return what the network sees in this part of the frames with these numbers, and its regions.
 
-        `source_frames` is accepted for released programs, and has no effect.
+        `source_frames` and `fixed` are accepted for released programs, and have no effect.
         """
+        seen = self._predict(frames, shared, box, numbers)
+        return seen, find_regions(seen.overlay, frames[list(numbers)], shared, box, self._find_text)
+
+    def _predict(self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]) -> Prediction:
         size = size_for(box.width, box.height)
         resized = np.stack([cv2.resize(frame, size) for frame in box.of(frames)])
         planes = Planes(resized, None if shared is None else cv2.resize(box.of(shared), size))
-        seen = self._network.predict([planes.of_frame(number) for number in numbers])
-        shown = frames[list(numbers)]
-        return seen, find_regions(seen.overlay, shown, shared, box, self._find_text, fixed)
-
-    def _find_fixed(self, source: SourceLayout) -> list[Region]:
-        """Return the certain overlays that different shots of a source have in the same place."""
-        if not source.has_cuts or source.shared is None or source.frames is None:
-            return []
-        numbers = evenly(np.arange(len(source.frames)), _CHECKED_FRAMES).tolist()
-        _, regions = self.look(source.frames, source.shared, source.picture, numbers)
-        certain = (each for each in regions if each.probability >= CERTAIN and each.shown.all())
-        return [each for each in certain if each.box.area < _LARGEST_FIXED * source.picture.area]
+        return self._network.predict([planes.of_frame(number) for number in numbers])
 
     def _faces(self, view: View, found: Sequence[Overlay], may_crop: bool) -> list[Face]:
         """Return the faces of the scene: in several frames if a crop must spare them, and else in the middle one."""
@@ -228,21 +212,6 @@ def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Box]) -> list[Face]
 
 def _button_of_source(source: SourceLayout | None) -> Box | None:
     return None if source is None or source.frames is None else floating_button(source.frames)
-
-
-def _kinds_of_kept(view: View, kept: NDArray[np.int64], last_crop: _Look | None) -> dict[str, float]:
-    """Return what kind of clip the searched frames at these places are."""
-    kinds, shown = _kinds(view.prediction.kinds[kept]), view.picture.of(view.frames[kept])
-    if last_crop:  # it may have removed an inset
-        kinds["inset"] = _kinds(last_crop.prediction.kinds)["inset"]
-    if kinds["inset"] > SUSPECTED_INSET and not view.corner_inset:
-        prediction, part = last_crop or _Look(view.prediction, view.picture)
-        marked = patches(prediction.overlay, prediction.overlay.mean(axis=0) / _MARKED_INSET, part)
-        if not has_straight_outline(shown, [box.moved(-view.picture.left, -view.picture.top) for box, _ in marked]):
-            kinds["inset"] = SUSPECTED_INSET
-    if is_on_black(shown):
-        kinds["title_card"] = max(kinds["title_card"], MATCHED)
-    return kinds
 
 
 def _certain(overlays: Sequence[Overlay], frame: int | None = None) -> list[Box]:

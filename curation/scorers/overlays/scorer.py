@@ -141,8 +141,8 @@ class Overlays(BuiltIn):
         Column(
             "animated_still",
             "number",
-            "probability",
-            "a still image, also if moved, zoomed or flashed",
+            "fraction of the time",
+            "a still image, also if moved, zoomed or flashed; the same as slideshow",
             "low",
             words=Words("still image", high="still image"),
         ),
@@ -189,6 +189,10 @@ class Overlays(BuiltIn):
         columns[CROP_SUBJECT] = found.subject
         columns |= _range_columns(seen, timeline, found)
         columns["overlay_boxes"] = _stored_boxes(found.possible, timeline, (width, height))
+        try:
+            columns["animated_still"] = seen.scene({**clip.row, **columns}).stillness
+        except CannotScore as too_short:
+            columns["animated_still"] = too_short
         return columns | {"overlay_area": picture.of(covered).mean(), "overlay_left": found.left}
 
     def _findings(self, seen: "ClipFrames", timeline: "Timeline") -> "Findings":

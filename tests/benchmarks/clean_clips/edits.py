@@ -56,6 +56,10 @@ _MOVING = _text("@hill.runner", "160+80*t", "108+35*t", 16, _SHADOW, "white@0.8"
 _SCORE = _text("RIV 2 - 1 OAK", 28, 22, 16, _BOLD)
 _FILL = "split[a][b];[a]scale=960:540,crop=640:360,gblur=sigma=18[c];[b]crop=204:360[d];[c][d]overlay=218:0"
 _INSET = "split[a][b];[b]reverse,vflip,negate,scale=160:90[c];[a][c]overlay=464:16"
+_DISC = "format=yuva420p,geq=lum='p(X,Y)':a='255*lt(hypot(X-50,Y-50),50)'"
+_ROUND_INSET = f"split[a][b];[b]reverse,vflip,negate,scale=100:100,{_DISC}[c];[a][c]overlay=20:240"
+_FAINT = _text("stockfootage", "(w-tw)/2", 150, 60, _BOLD, "white@0.15")
+_HEADLINE = _text("MORNING REPORT", 30, 322, 24, _BARE)
 _FRAME = f"scale=520:292[a];mandelbrot=s=640x360:r={FPS},trim=end_frame=1,loop=-1:1[b];[b][a]overlay=60:34:shortest=1"
 _FROZEN = f"trim=end_frame=1,loop=-1:1,setpts=N/{FPS}/TB"
 _ZOOM = f"scale=1920:1080,zoompan=z='1+0.002*in':d=1:x='(iw-iw/zoom)/2':y='(ih-ih/zoom)/2':s=640x360:fps={FPS}"
@@ -92,6 +96,9 @@ EDITS = {
     "decorated frame": Edit(MARK, _FRAME, (0, 0, 640, 32)),
     "blurred fill": Edit(MARK, _FILL, (0, 0, 205, 360)),
     "inset": Edit(MARK, _INSET, (464, 16, 624, 106)),
+    "round inset": Edit(MARK, _ROUND_INSET, (36, 256, 104, 324)),
+    "tall banner": Edit(MARK, f"drawbox=0:270:640:90:navy:fill,{_HEADLINE}", (0, 270, 640, 360)),
+    "faint watermark": Edit(MARK, _FAINT, (110, 155, 530, 200)),
     "still": Edit(STILL, _FROZEN),
     "still, grain": Edit(STILL, f"{_FROZEN},noise=c0s=12:c0f=t"),
     "still, heavy noise": Edit(STILL, f"{_FROZEN},noise=c0s=30:c0f=t"),

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from curation.clips.delivery import MAX_LOSS, plan_delivery
-from curation.scorers.overlays import _fades, _finders, _regions, _scene_motion, overlays
+from curation.scorers.overlays import _fades, _finders, _regions, overlays
 from curation.scorers.overlays._changing_text import ChangingText
 from curation.scorers.overlays._face_network import FaceNetwork
 from curation.scorers.overlays._network import Network
@@ -53,27 +53,17 @@ def _without_cue(cue: str) -> Switch:
     return Switch(_regions, "_probability", lambda real, cues: real(cues | {cue: 0}))
 
 
-def _without_second_search(real: Any, view: Any, box: Any, probability: float, during: Any = None) -> Any:
-    is_from_second = during is None and probability != _finders.MATCHED
-    return real(view, box, 0.0 if is_from_second else probability, during)
-
-
 RULES = {
     "agencies' templates": [Switch(_finders, "agency_mark", _returning(None))],
     "inset in a corner": [Switch(_finders, "corner_inset", _returning(None))],
     "straight outline of an inset": [Switch(overlays, "has_straight_outline", _returning(True))],
     "floating button": [Switch(owner, "floating_button", _returning(None)) for owner in (_finders, overlays)],
     "home bar": [Switch(_finders, "home_bar", _returning(None))],
-    "changing text in regions": [Switch(ChangingText, "in_regions", _returning([]))],
     "sudden changes": [Switch(ChangingText, "at_sudden_changes", _returning([]))],
-    "moves with the scene": [Switch(_scene_motion.SceneMotion, "carries", _returning(False))],
     "fixed camera": [Switch(_regions, "is_fixed_camera", _returning(False))],
     "wide faint lines": [Switch(_regions, "_wide_lines", _returning([]))],
     "marks that shots share": [Switch(_regions, "_shared_marks", _returning([]))],
-    "overlays fixed in a video": [Switch(overlays.OverlaySearch, "_find_fixed", _returning([]))],
-    "banner behind text": [Switch(_regions, "_with_plate", lambda real, box, *_: box)],
     "further frames": [Switch(overlays, "searched_frames", lambda real, frames, times, _: real(frames, times, None))],
-    "second search of the crop": [Switch(_finders.View, "overlay", _without_second_search)],
     "logo on black": [Switch(overlays, "is_on_black", _returning(False))],
     "black frames and fades": [Switch(_fades, "dark_ranges", _returning([]))],
 }
@@ -115,7 +105,6 @@ class Ablation:
     def _repairs(self, searched: list[tuple[Overlays, Any]]) -> list[Any]:
         repairs = []
         for scorer, clip in searched:
-            scorer._search._fixed_in.cache_clear()
             scorer._search._button_in.cache_clear()
             columns = self._score(scorer, clip)
             if isinstance(columns, dict):

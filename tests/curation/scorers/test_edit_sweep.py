@@ -8,7 +8,8 @@ from tests.media import film
 
 IN_CI = (
     *("plain", "grain", "changing light"),
-    *("Arabic subtitle", "large subtitle", "faint corner name", "ticker", "white border"),
+    *("Arabic subtitle", "brief subtitle", "faint corner name", "ticker", "white border"),
+    *("moving handle", "progress bar"),
     *("still, heavy noise", "still, zoom and ticker", "still, changing contrast", "snow"),
 )
 

@@ -1,15 +1,12 @@
 """An inset in a corner and a logo on black are found, and an object before a fixed camera is no overlay."""
 
-from dataclasses import replace
-
 import cv2
 import numpy as np
 import pytest
 
 from curation.scorers.overlays._insets import corner_inset, has_straight_outline
 from curation.scorers.overlays._planes import shared_edges
-from curation.scorers.overlays._regions import Region, find_regions
-from curation.scorers.overlays._scene_motion import SceneMotion
+from curation.scorers.overlays._regions import find_regions
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.overlays import is_on_black
 from tests.curation.scorers.test_overlays import FRAME, findings, is_kept, write
@@ -95,22 +92,13 @@ def test_before_a_fixed_camera_only_what_the_network_is_sure_of_counts(is_fixed,
         assert sum(region.box.within(label).area > 0 for region in found) == regions
 
 
-@pytest.mark.parametrize(
-    ("scene_px", "text_px", "is_scenery"),
-    [(2, 2, True), (2, 0, False), (0, 2, False), (2, -2, False)],
-    ids=["a sign in a pan", "a brief title in a pan", "a ticker", "a ticker in a pan"],
-)
-def test_only_text_that_moves_with_its_surroundings_is_scenery(scene_px, text_px, is_scenery):
+@pytest.mark.parametrize("scene_px", [0, 2], ids=["before a fixed camera", "in a pan"])
+def test_a_name_that_drifts_over_the_scene_is_an_overlay(scene_px):
     scene = luma(*SHOTS[0])[0]
-    frames = np.stack([np.roll(scene, scene_px * number, axis=1) for number in range(49)])
-    for number in range(6, 30):
-        write(frames[number : number + 1], "OPEN DAILY", 200 + text_px * (number - 12), 150)
-    run = np.stack([cv2.resize(frame, (128, 72), interpolation=cv2.INTER_AREA) for frame in frames])
-    motion = SceneMotion(frames[::12], np.arange(0, 49, 12), run)
-    doubtful = Region(Box(196, 132, 312, 156), {"text": 1}, np.ones(5, bool), clearest=1)
-    sure = replace(doubtful, cues={"text": 1, "peak": 8})
-    assert len(motion.without_scenery([doubtful], np.arange(5))) == (0 if is_scenery else 1)
-    assert len(motion.without_scenery([sure], np.arange(5))) == 1
+    frames = np.stack([np.roll(scene, 12 * scene_px * number, axis=1) for number in range(6)])
+    for number in range(6):
+        write(frames[number : number + 1], "@hill.runner", 100 + 30 * number, 200 + 10 * number)
+    assert findings(frames).overlays
 
 
 def test_a_tilted_screen_lacks_the_outline_of_an_inset_or_a_split_screen():

@@ -78,6 +78,11 @@ def test_a_checkpoint_with_a_normalized_first_layer_gives_the_same_weights(tmp_p
     np.testing.assert_equal(dict(np.load(tmp_path / "now.npz")), dict(np.load(tmp_path / "earlier.npz")))
 
 
+def test_fine_tuning_starts_from_exactly_the_given_weights(tmp_path):
+    TorchNetwork(_network.LAYERS, head="masks", start=_network.WEIGHTS).save_weights(tmp_path / "same.npz")
+    np.testing.assert_equal(dict(np.load(tmp_path / "same.npz")), dict(np.load(_network.WEIGHTS)))
+
+
 def test_boxed_faces_are_in_pixels_of_the_frame_at_their_time() -> None:
     entries = [{"time_s": 0.5, "sure": []}, {"time_s": 2, "sure": [[25, 0, 50, 100]], "unsure": [[0, 0, 10, 10]]}]
     empty, boxed = faces.boxed_frames(film("carphone_pristine.mp4"), {"faces": entries})

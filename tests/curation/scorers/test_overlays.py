@@ -14,10 +14,11 @@ from hypothesis import strategies as st
 
 from curation._released.text_stage import TextStage
 from curation.dataset.segment import FinishedClip, Segment
+from curation.scorers.flaws.stillness import still_fraction
 from curation.scorers.overlays._crop import Cropper, free_rectangles
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import Network
-from curation.scorers.overlays._regions import WEIGHTS, Region
+from curation.scorers.overlays._regions import Region
 from curation.scorers.overlays._repair import Timeline
 from curation.scorers.overlays._searched import AllFrames
 from curation.scorers.overlays._subject import subject_weights
@@ -265,17 +266,15 @@ def test_captions_that_change_with_every_frame_are_found() -> None:
 
 
 def faint_caption() -> np.ndarray:
-    """Return levels to add to a frame, so few that the network doubts them."""
+    """Return levels to add to a frame, a quarter of white."""
     blank = np.zeros((288, 512), np.uint8)
     return cv2.putText(blank, "said the rabbit", (40, 262), cv2.FONT_HERSHEY_SIMPLEX, 0.7, 60, 2, cv2.LINE_AA)
 
 
-def test_a_doubtful_text_is_a_caption_if_it_comes_and_goes_while_the_scene_stays(monkeypatch) -> None:
+def test_a_faint_caption_that_shows_in_one_frame_is_found() -> None:
     frames = luma(*SHOTS[0])[[1] * 4]
     frames[1] = cv2.add(frames[1], faint_caption())
     assert clean(frames).bottom < 250
-    monkeypatch.setitem(WEIGHTS, "changing_text", 0)
-    assert clean(frames) == FRAME
 
 
 def test_handwriting_that_grows_is_found() -> None:
@@ -319,7 +318,7 @@ def test_a_large_picture_in_picture_drops_the_clip() -> None:
 def test_a_photo_with_zoom_and_flashes_is_an_animated_still() -> None:
     photo = luma(*SHOTS[0])[0]
     frames = [cv2.add(warped(photo, -8 * k, -4 * k, 1 + 0.03 * k), 50 * (k == 3)) for k in range(6)]
-    assert not passes("animated_still", findings(np.stack(frames)).kinds["animated_still"])
+    assert not passes("animated_still", still_fraction(np.stack(frames)))
 
 
 def curated(tmp_path: Path, filters: str) -> dict[str, float]:

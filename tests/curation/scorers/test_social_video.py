@@ -9,7 +9,6 @@ import pytest
 from curation.dataset.segment import Segment
 from curation.scorers.overlays._changing_text import ChangingText
 from curation.scorers.overlays._phone import floating_button, home_bar
-from curation.scorers.overlays._regions import Region
 from curation.scorers.overlays._repair import Overlay, Timeline
 from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.scorer import Bars, Overlays
@@ -84,17 +83,6 @@ def test_neither_a_sign_in_the_scene_nor_a_light_that_comes_on_is_a_caption():
     WORD.of(frames[20:])[:] = 250
     search, run = search_in(frames)
     assert not search.at_sudden_changes(run, known=[])
-
-
-def test_a_doubtful_word_that_changes_stands_for_its_whole_line():
-    frames = luma(*SHOTS[0], step=1).copy()
-    write(frames[30:], "OH MY WORD", 130, 240, size=1.1)
-    search, _ = search_in(frames)
-    cues = {"bias": 1, "text": 1, "changing_text": 1}
-    last_word = Region(Box(250, 215, 335, 242), cues, shown=np.array([False, False, False, True, True]))
-    found = search.in_regions([last_word])
-    assert min(each.box.left for each in found) < 135
-    assert all(each.during == (range(50),) for each in found)
 
 
 def with_disc(frames, centre, blur_px=0.5):

@@ -5,11 +5,13 @@ import pytest
 
 import clipmill
 from curation.clips.delivery import plan_delivery
+from curation.scorers.frames import ClipFrames
 from curation.scorers.overlays._crop import Cropper
 from curation.scorers.overlays._repair import Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import weights_of
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.marks import repair_columns
+from curation.video.luma import Timing
 from tests.synthetic import make_dataset
 
 pytestmark = pytest.mark.quick
@@ -68,3 +70,10 @@ def test_marks_give_a_large_crop_only_to_a_clip_that_was_stored_with_its_subject
     row = cropped(1080, subject, (0, 0, 1, 1)) | {"face_left": None}
     row["overlay_boxes"] = [box | {"start_s": 0, "end_s": 2, "probability": 0.9} for box in boxes]
     assert plan_delivery(row | repair_columns(row, [], may_grow=False), 0.4).is_cropped == is_cropped
+
+
+@pytest.mark.parametrize(("name", "width"), [("large", 358), ("small", 512), ("without its subject", 512)])
+def test_the_scores_of_quality_measure_a_crop_that_is_delivered_and_no_scrap(name, width):
+    row, timing = CLIPS[name], Timing(np.array([0, 25]), np.arange(51) / 25)
+    frames = ClipFrames(np.zeros((2, 288, 512), np.uint8), np.zeros((50, 72, 128), np.uint8), timing, row, b"")
+    assert frames.scene(row).sampled.shape[2] == pytest.approx(width, abs=2)

@@ -19,6 +19,7 @@ from curation.scorers.overlays.learning.sprites import Sprite, Sprites, scaled, 
 _VISIBLE_LEVELS = 9  # an overlay that changes its pixels by less teaches nothing
 _MARGIN_PX = 4  # around a box: neither inside nor outside
 _WITH_BARS = 0.06  # fraction of the scenes
+_DRIFTING = 0.2  # fraction of the signatures
 Placed = tuple[Sprite, float, float] | None
 """A sprite with its left and top."""
 
@@ -59,7 +60,7 @@ class Composer:
     def scene(self) -> Scene:
         """With or without overlays."""
         random, shot = self._random, self._random.choice(self._clean)
-        kind = random.choices(["labelled", "varied", "still", "card", "screen", "inset"], [28, 56, 5, 2, 2, 7])[0]
+        kind = random.choices(["labelled", "varied", "still", "card", "screen", "inset"], [28, 53, 2, 2, 2, 13])[0]
         if kind == "labelled":
             scene = self._scenes.as_labelled(random.choice(self._labelled))
         elif kind == "screen":
@@ -76,9 +77,9 @@ class Composer:
                 self._scenes.add_bars(scene)
         if kind == "inset":
             self._inset(scene)
-        adders = {self._logo: 32, self._subtitles: 18, self._title: 16, self._sticker: 10, self._banner: 13}
-        adders |= {self._watermark: 6, self._stamp: 5, self._handle: 10, self._signature: 14}
-        adders |= {self._written_text: 9, self._caption_box: 4}
+        adders = {self._logo: 32, self._subtitles: 18, self._title: 16, self._sticker: 10, self._banner: 20}
+        adders |= {self._watermark: 12, self._stamp: 5, self._handle: 10, self._signature: 14}
+        adders |= {self._written_text: 9, self._caption_box: 4, self._reply: 16, self._strip: 7}
         count = random.choice([0, 0, 0, 1] if kind == "labelled" else [0, 0, 1, 1, 2, 2, 3])
         for add in random.choices(list(adders), list(adders.values()), k=count):
             add(scene)
@@ -92,16 +93,37 @@ class Composer:
             sprite = self._sprites.text(self._size(6, 22), random.randint(1, 3), random.choice([1, 1, 2]))
         places = [self._near_border(scene, sprite) for _ in range(2)]
         jumps_at = random.randrange(len(scene.frames)) if random.random() < 0.08 else len(scene.frames)
-        opacity = random.choice([1, 1, random.uniform(0.3, 0.9)])
+        opacity = random.choice([1, 1, random.uniform(0.3, 0.9), random.uniform(0.25, 0.6)])
         self._lay(scene, lambda k: (sprite, *places[k >= jumps_at]), opacity, whole_video=random.random() < 0.8)
 
     def _signature(self, scene: Scene) -> None:
-        """Add an editor's name, which is small, often faint, and anywhere in the frame."""
+        """Add an editor's name, which is small, often faint, and anywhere in the frame. It may drift."""
         random = self._random
         sprite = self._sprites.text(self._size(6, 18), random.randint(1, 2))
         centred = self._centred(scene, sprite, random.uniform(0.5, 0.98))
-        place = random.choice([centred, self._anywhere(scene, sprite), self._near_border(scene, sprite)])
-        self._lay(scene, lambda _: (sprite, *place), random.uniform(0.25, 0.9), whole_video=True)
+        left, top = random.choice([centred, self._anywhere(scene, sprite), self._near_border(scene, sprite)])
+        drifts = random.random() < _DRIFTING
+        x, y = (drifts * random.gauss(0, spread) for spread in (25, 15))
+        opacity = random.uniform(0.25, 0.9)
+        self._lay(scene, lambda k: (sprite, left + x * k, top + y * k), opacity, whole_video=not drifts)
+
+    def _reply(self, scene: Scene) -> None:
+        """Add a subtitle of one short word, which is there for a moment."""
+        random = self._random
+        sprite = self._sprites.text(self._size(9, 24), 1)
+        place = self._centred(scene, sprite, random.uniform(0.75, 0.97))
+        first = random.choice(list(scene.labels))
+        shown = range(first, first + random.choice([1, 1, 2]))
+        self._lay(scene, lambda k: (sprite, *place) if k in shown else None)
+
+    def _strip(self, scene: Scene) -> None:
+        """Add a thin bar near the top or bottom, as players and stories show their progress."""
+        random, (width, height) = self._random, scene.box[2:]
+        length = random.choice([width, round(width * random.uniform(0.6, 0.97))])
+        sprite = self._sprites.strip(length, round(self._size(2, 9)))
+        gap = random.uniform(0.01, 0.12) * height
+        top = gap if random.random() < 0.25 else height - len(sprite) - gap
+        self._lay(scene, lambda _: (sprite, (width - length) // 2, top), whole_video=True)
 
     def _written_text(self, scene: Scene) -> None:
         """Add a line that appears from left to right, as if it were typed or written."""
@@ -140,7 +162,7 @@ class Composer:
         sprite = self._sprites.text(size, random.randint(1, 2)) if random.random() < 0.7 else self._sprites.emblem(size)
         sprite = turned(sprite, random.choice([0, 0, 0, 30]))
         place = self._centred(scene, sprite, random.choice([0.5, random.uniform(0.3, 0.8)]))
-        self._lay(scene, lambda _: (sprite, *place), random.uniform(0.15, 0.5), whole_video=True)
+        self._lay(scene, lambda _: (sprite, *place), random.uniform(0.1, 0.45), whole_video=True)
 
     def _subtitles(self, scene: Scene) -> None:
         """Lines near the bottom, or a word at a time anywhere."""
@@ -173,7 +195,7 @@ class Composer:
     def _banner(self, scene: Scene) -> None:
         random, (width, height) = self._random, scene.box[2:]
         length = random.choice([width, round(width * random.uniform(0.3, 0.95))])
-        sprite = self._sprites.banner(length, round(self._size(18, 85)))
+        sprite = self._sprites.banner(length, round(random.uniform(18, 90)))
         left = random.choice([0, (width - length) // 2, random.randint(0, width - length)])
         gap = random.choice([0, random.uniform(0, 0.12) * height])
         top = gap if random.random() < 0.2 else height - len(sprite) - gap
@@ -184,16 +206,23 @@ class Composer:
         """Another video in a window, or in a part of a split screen."""
         random, (width, height) = self._random, scene.box[2:]
         other = random.choice(self._clean).frames
-        if is_split := random.random() < 0.35:
+        is_round = random.random() < 0.4
+        if is_split := random.random() < 0.2:
             at = random.choice([0.5, 0.5, random.uniform(0.3, 0.7)])
             beside = random.random() < (0.85 if width > height else 0.1)
             size = (round(width * at), height) if beside else (width, round(height * at))
+        elif is_round:
+            size = (round(min(width, height) * random.uniform(0.22, 0.5)),) * 2
         else:
-            size = round(width * random.uniform(0.17, 0.5)), round(height * random.uniform(0.2, 0.5))
+            size = round(width * random.uniform(0.13, 0.5)), round(height * random.uniform(0.2, 0.5))
         rim, tone = random.choice([0, 0, 1, 2, 4]), random.choice([0, 255, 200])
         windows = [np.pad(cv2.resize(frame, size), rim, constant_values=tone) for frame in other[: len(scene.frames)]]
-        sprites = [np.dstack([window, np.ones_like(window)]).astype(np.float32) for window in windows]
-        place = (-rim, -rim) if is_split else random.choice([self._near_border, self._anywhere])(scene, sprites[0])
+        alpha = np.ones(windows[0].shape, np.float32)
+        if is_round and not is_split:
+            alpha = cv2.circle(0 * alpha, (len(alpha) // 2,) * 2, len(alpha) // 2, 1, cv2.FILLED)
+        sprites = [np.dstack([window * alpha, alpha]) for window in windows]
+        placed = random.choices([self._near_border, self._anywhere], [3, 1])[0]
+        place = (-rim, -rim) if is_split else placed(scene, sprites[0])
         self._lay(scene, lambda k: (sprites[k % len(sprites)], *place), known=not is_split)
         scene.kinds["inset"] = 1
 

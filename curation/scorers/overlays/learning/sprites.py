@@ -142,7 +142,7 @@ class Sprites:
         sprite = np.dstack([luma.clip(0, 255) * alpha, alpha]).astype(np.float32)
         rows = random.choice([1, 1, 2])
         for row in range(rows):
-            text = self.text(height / rows * random.uniform(0.3, 0.75), random.randint(2, 7))[: height // rows]
+            text = self.text(height / rows * random.uniform(0.2, 0.75), random.randint(2, 7))[: height // rows]
             top = row * height // rows + random.randint(0, height // rows - len(text))
             left = random.randint(0, width // 4)
             part = sprite[top : top + len(text), left : left + text.shape[1]]
@@ -152,6 +152,15 @@ class Sprites:
             part = sprite[: len(emblem), : emblem.shape[1]]
             part[:] = over(part, emblem)
         return sprite
+
+    def strip(self, width: int, height: int) -> Sprite:
+        """Draw a bar that is filled up to a point, with a margin that makes it as high as a cell of the mask."""
+        random = self._random
+        opacity = random.choice([1, random.uniform(0.4, 1)])
+        sprite = _filled(np.full((height, width), opacity, np.float32), random.uniform(40, 230))
+        done = sprite[:, : random.randrange(1, width)]
+        done[:] = _filled(np.ones(done.shape[:2], np.float32), random.choice([255, random.uniform(40, 255)]))
+        return np.pad(sprite, ((2, 2), (0, 0), (0, 0)))
 
     def caption_box(self, line_px: float, words: int) -> Sprite:
         """Draw some lines of text in an opaque box, which has the outline of an inset and is none."""

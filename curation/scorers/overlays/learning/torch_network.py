@@ -42,6 +42,10 @@ class Convolution(nn.Module):
         gain = state["weight"] / (state["running_var"] + self.norm.eps).sqrt()
         return self._kernel() * gain[:, None, None, None], state["bias"] - gain * state["running_mean"]
 
+    def load_folded(self, kernel: torch.Tensor, bias: torch.Tensor) -> None:
+        """Take what `folded` has returned. This layer must have no normalization."""
+        self.load_state_dict({"weight": kernel.permute(0, 2, 3, 1).flatten(1), "bias": bias})
+
     def _kernel(self) -> torch.Tensor:
         return self.weight.view(self._layer.outputs, self._layer.kernel, self._layer.kernel, -1).permute(0, 3, 1, 2)
 
@@ -59,6 +63,10 @@ class Patches(Convolution):
         features = functional.linear(rows, self.weight / _INPUT_DEVIATION, self.bias).relu_()
         return features.view(count, height // side, width // side, -1).permute(0, 3, 1, 2)
 
+    def load_folded(self, kernel: torch.Tensor, bias: torch.Tensor) -> None:
+        """See `Convolution`."""
+        super().load_folded(_INPUT_DEVIATION * kernel, bias)
+
     def _kernel(self) -> torch.Tensor:
         return super()._kernel() / _INPUT_DEVIATION
 
@@ -73,9 +81,12 @@ def fold_patch_norm(state: dict[str, torch.Tensor], layer: Layer) -> None:
 
 
 class TorchNetwork(nn.Module):
-    """`_network.Operations` in PyTorch. The first output of the layer `head` is a mask."""
+    """`_network.Operations` in PyTorch. The first output of the layer `head` is a mask.
 
-    def __init__(self, layers: Mapping[str, Layer], head: str) -> None:
+    With `start`, it has the weights that `save_weights` wrote there. They include the normalization, so it has none.
+    """
+
+    def __init__(self, layers: Mapping[str, Layer], head: str, start: Path | None = None) -> None:
         super().__init__()
         self._hidden = [f"layers.{name}.weight" for name, layer in layers.items() if layer.hidden]
         self.layers = nn.ModuleDict()
@@ -83,8 +94,16 @@ class TorchNetwork(nn.Module):
             if name == "patches":
                 self.layers[name] = Patches(layer, normalized=False)
             else:
-                self.layers[name] = Convolution(layer, normalized=layer.hidden and name != "whole")
+                self.layers[name] = Convolution(layer, normalized=layer.hidden and name != "whole" and not start)
         nn.init.constant_(self.get_parameter(f"layers.{head}.bias")[:1], _NOTHING_THERE)
+        if start:
+            self._load_weights(start)
+
+    def _load_weights(self, path: Path) -> None:
+        with np.load(path) as stored:
+            for name, layer in self.layers.items():
+                assert isinstance(layer, Convolution)
+                layer.load_folded(torch.from_numpy(stored[f"{name}.weight"]), torch.from_numpy(stored[f"{name}.bias"]))
 
     def optimizers(self) -> list[torch.optim.Optimizer]:
         """Both take the same rate."""

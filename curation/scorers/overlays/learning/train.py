@@ -43,6 +43,7 @@ _MOST_USES = 3  # an example that stays hard may have a wrong label
 _WORST_CELLS = 24
 _KINDS_WEIGHT = 1.2
 _RATE, _WARM_UP_STEPS, _DECAY_FRACTION = 4e-3, 40, 0.6
+_FINE_TUNING = 0.08  # of that rate
 _CHECKPOINT_STEPS = 1000
 
 
@@ -52,7 +53,7 @@ class Overlays:
     steps, weights = 16000, _network.WEIGHTS
 
     def __init__(self, videos: Sequence[Sequence[Shot]], options: argparse.Namespace, seed: int) -> None:
-        self.network = TorchNetwork(_network.LAYERS, head="masks")
+        self.network = TorchNetwork(_network.LAYERS, head="masks", start=_start(options))
         self._shots = [shot for shots in videos for shot in shots]
         self._fonts = options.fonts
         self.reseed(seed)
@@ -89,7 +90,7 @@ class Faces:
     steps, weights = 14000, _face_network.WEIGHTS
 
     def __init__(self, videos: Sequence[Sequence[Shot]], options: argparse.Namespace, seed: int) -> None:
-        self.network = TorchNetwork(_face_network.LAYERS, head="faces")
+        self.network = TorchNetwork(_face_network.LAYERS, head="faces", start=_start(options))
         files = find_files(training_videos(), options.videos)
         filmed = [shots for shots, video in zip(videos, files.values(), strict=True) if "faces" not in video]
         animated = [frame for path, video in files.items() if "faces" in video for frame in boxed_frames(path, video)]
@@ -109,6 +110,11 @@ class Faces:
         known = ~targets[:, 1:].isnan()
         box_error: torch.Tensor = ((found[:, 1:] - targets[:, 1:].nan_to_num()).abs() * known).sum() / (known.sum() + 1)
         return _mask_loss(found[:, 0], targets[:, 0]).mean() + box_error
+
+
+def _start(options: argparse.Namespace) -> Path | None:
+    """Return the weights to fine-tune. The options of a released program lack that key."""
+    return getattr(options, "start", None)
 
 
 def _augmented(example: Example, random: Random) -> Example:
@@ -178,10 +184,11 @@ def train(options: argparse.Namespace) -> None:
     parts: list[nn.Module | torch.optim.Optimizer] = [task.network, *optimizers]
     for part, state in zip(parts, states, strict=False):
         part.load_state_dict(state)
+    factor = _FINE_TUNING if _start(options) else 1
     deadline = time.monotonic() + 60 * options.minutes
     while step < steps and time.monotonic() < deadline:
         numbers = range(step + 1, min(step + _CHECKPOINT_STEPS, steps) + 1)
-        losses = [_train_step(task, optimizers, _rate(number, steps)) for number in numbers]
+        losses = [_train_step(task, optimizers, factor * _rate(number, steps)) for number in numbers]
         step = numbers[-1]
         torch.save([step, *(part.state_dict() for part in parts)], checkpoint.with_suffix(".part"))
         checkpoint.with_suffix(".part").replace(checkpoint)
@@ -200,6 +207,7 @@ def main() -> None:
     parser.add_argument("--yunet", type=Path, help="the model that labels faces")
     parser.add_argument("--fonts", type=Path, default=Path("/usr/share/fonts"))
     parser.add_argument("-o", "--output", type=Path, help="default: the weights in the package")
+    parser.add_argument("--start", type=Path, help="fine-tune these weights, instead of training from scratch")
     parser.add_argument("--steps", type=int, help=f"default: {Overlays.steps} and {Faces.steps}")
     parser.add_argument("--minutes", type=float, default=float("inf"), help="then stop at the next checkpoint")
     options = parser.parse_args()
