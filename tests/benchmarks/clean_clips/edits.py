@@ -115,7 +115,8 @@ EDITS = {
 def write_shot(video: Path, start_s: float, target: Path) -> None:
     """Write the frames that the edits start from, as a `.nut` file."""
     fitted = f"fps={FPS},scale={WIDTH}:{HEIGHT}:force_original_aspect_ratio=increase,crop={WIDTH}:{HEIGHT},setsar=1"
-    _ffmpeg(["-ss", str(start_s), "-i", video, "-vf", fitted, "-c:v", "rawvideo"], target)
+    start = f"setpts=PTS-STARTPTS,trim=start={start_s},setpts=PTS-STARTPTS"  # labels count from the first video frame
+    _ffmpeg(["-i", video, "-vf", f"{start},{fitted}", "-c:v", "rawvideo"], target)
 
 
 def write_edit(shot: Path, edit: Edit, target: Path) -> None:
