@@ -23,6 +23,7 @@ POSSIBLE = 0.4
 """The probability from which an overlay is stored."""
 CERTAIN = 0.8
 """The probability from which an overlay counts in `overlay_area`, and is cropped even if too little is left."""
+_HARM = 0.5  # the fraction of a clip's worth that an overlay takes: one of 0.5 is worth a crop of 25 %
 
 
 class Overlay(NamedTuple):
@@ -96,22 +97,30 @@ class Repair(NamedTuple):
         return max((each.probability for each in left), default=0.0)
 
 
-def best_repair(picture: Box, overlays: Sequence[Overlay], timeline: Timeline, cropper: Cropper) -> Repair:
-    """Return the clean repair with the most pixels times seconds, or if none is clean, the crop of the whole clip."""
-    likely = [each for each in overlays if each.probability >= LIKELY]
+def best_repair(
+    picture: Box, overlays: Sequence[Overlay], timeline: Timeline, cropper: Cropper, optional_from: float = LIKELY
+) -> Repair:
+    """Return the clean repair that is worth most, or if none is clean, the crop of the whole clip.
+
+    A repair is worth its pixels times seconds. Overlays between `optional_from` and `LIKELY` may stay, but then take
+    their expected harm from that.
+    """
+    counted = [each for each in overlays if each.probability >= optional_from]
+    likely = [each for each in counted if each.probability >= LIKELY]
     crop = functools.cache(cropper.best_rectangle)
 
     def repair_of(frames: range, least: float) -> Repair:
-        boxes = tuple(each.box for each in likely if each.probability >= least and each.shows_in(frames))
+        boxes = tuple(each.box for each in counted if each.probability >= least and each.shows_in(frames))
         return Repair(crop(boxes) if boxes else picture, frames)
 
     def is_clean(repair: Repair) -> bool:
         return cropper.leaves_enough(repair.rectangle) and not repair.left_of(likely)
 
     def worth(repair: Repair) -> float:
-        return repair.rectangle.area * timeline.duration_s(repair.frames)
+        return repair.rectangle.area * timeline.duration_s(repair.frames) * (1 - _HARM * repair.left_of(counted))
 
-    repairs = itertools.starmap(repair_of, itertools.product(_unflawed_ranges(likely, timeline), (CERTAIN, LIKELY)))
+    choices = itertools.product(_unflawed_ranges(likely, timeline), (CERTAIN, LIKELY, optional_from))
+    repairs = itertools.starmap(repair_of, choices)
     return max(filter(is_clean, repairs), key=worth, default=None) or repair_of(timeline.whole, CERTAIN)
 
 

@@ -18,7 +18,7 @@ from curation.clips.delivery import CROP_SUBJECT
 from curation.clips.mask import OVERLAY_BOXES
 from curation.scorers.overlays._crop import Cropper
 from curation.scorers.overlays._face_network import Face, FaceNetwork
-from curation.scorers.overlays._repair import CERTAIN, Overlay, Timeline, best_repair
+from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import subject_motion, weights_of
 from curation.scorers.overlays.bars import Box, evenly
 from curation.scorers.overlays.overlays import FACE_FRAMES, faces_of_scene
@@ -87,11 +87,11 @@ def repair_columns(row: Row, subjects: Sequence[Subject], may_grow: bool) -> dic
     faces = faces_of_scene([Face(in_image(face[:4]), face[4]) for face in _faces(row, subjects)], lasting)
     motion = np.mean([each.motion for each in subjects], axis=0) if subjects else np.zeros((1, 1))
     weights = weights_of(cv2.resize(motion, covered.shape) * ~covered, _IMAGE)
-    # This runs whenever the dataset is read, and a clip of a release without the column must keep its verdict.
+    # This runs whenever the dataset is read, and a clip of a release without the column must keep its crop and verdict.
     has_subject = row.get(CROP_SUBJECT) is not None
     size_px = (size[0] * row["width"], size[1] * row["height"]) if has_subject else (0, 0)
     cropper = Cropper(_IMAGE, faces, weights, size_px)
-    repair = best_repair(_IMAGE, overlays, timeline, cropper)
+    repair = best_repair(_IMAGE, overlays, timeline, cropper, optional_from=LIKELY if has_subject else POSSIBLE)
 
     # A bar may end inside the next pixel.
     safe = Box(*np.where(image == (0, 0, 1, 1), _IMAGE, _IMAGE.grown(-1, -1)).tolist())

@@ -85,10 +85,11 @@ def test_still_scenery_around_a_small_subject_is_no_bar():
     assert np.array_equal(without_bars(thumbs), thumbs)
 
 
-@pytest.mark.parametrize("gain", [1, 0.8])
-def test_missing_time_is_a_cut_in_any_exposure_and_the_exposure_alone_is_none(gain):
+@pytest.mark.parametrize("gain", [1, 0.8, 0.55])
+def test_missing_time_splits_a_shot_in_any_exposure_and_the_exposure_alone_does_not(gain):
     thumbs = thumbs_of("carphone_pristine.mp4", 110)
     luma(thumbs)[50:] = gain * luma(thumbs)[50:]
-    assert transitions(thumbs, 30, 0.5)[0] == []
-    accepted, _ = transitions(np.concatenate([thumbs[:40], thumbs[70:]]), 30, 0.5)
+    split_from = 0.2
+    assert transitions(thumbs, 30, split_from)[0] == []
+    accepted, _ = transitions(np.concatenate([thumbs[:40], thumbs[70:]]), 30, split_from)
     assert [(each.start, each.end) for each in accepted] == [(40, 40)]

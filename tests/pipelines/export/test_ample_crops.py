@@ -77,3 +77,10 @@ def test_the_scores_of_quality_measure_a_crop_that_is_delivered_and_no_scrap(nam
     row, timing = CLIPS[name], Timing(np.array([0, 25]), np.arange(51) / 25)
     frames = ClipFrames(np.zeros((2, 288, 512), np.uint8), np.zeros((50, 72, 128), np.uint8), timing, row, b"")
     assert frames.scene(row).sampled.shape[2] == pytest.approx(width, abs=2)
+
+
+@pytest.mark.parametrize(("subject", "is_cropped"), [(None, True), (1.0, False)])
+def test_a_corrected_clip_of_an_earlier_release_keeps_its_crop_of_a_doubtful_overlay(subject, is_cropped):
+    doubtful = dict(zip(SIDES, (0, 0, 0.2, 0.1), strict=True)) | {"start_s": 0, "end_s": 2, "probability": 0.55}
+    row = cropped(720, subject) | {"overlay_boxes": [doubtful], "face_left": None}
+    assert (repair_columns(row, [], may_grow=False)["crop_area"] < 1) == is_cropped
