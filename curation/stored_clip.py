@@ -30,7 +30,7 @@ class StoredClipStage:
     """Gives clips back what the later stages look at, and the scores that need no model."""
 
     def __init__(self, settings: SourceSettings) -> None:
-        """Of the settings count those on scores, gates, frames and the crop."""
+        """Of the settings count those on scores, gates, frames, the crop and the detector."""
         self.settings = settings
         self._scorers = SharedFrameScorers(settings)
 
@@ -70,7 +70,7 @@ class StoredClipStage:
         """Whether the clip's clean range is found again, and the clip may have a cut to trim off."""
         chosen = self.settings
         finds_range = chosen.motion and chosen.overlays and (chosen.columns is None or "crop_area" in chosen.columns)
-        return finds_range and row.get("continuity") != 1
+        return finds_range and chosen.detector != "off" and row.get("continuity") != 1
 
 
 def fill_in(clip: FinishedClip, stored: Sequence[bytes]) -> None:

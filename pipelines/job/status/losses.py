@@ -72,6 +72,7 @@ def already_cut_lines(dataset: Dataset, spec: Spec) -> list[str]:
         f"The videos seem to be cut already, but {count(divided)} of {count(videos)} "
         f"{'was' if divided == 1 else 'were'} trimmed or split at a possible cut.",
         "To keep them whole, curate them into a new dataset with: --set cuts.detector=off",
+        "The preset clean still drops a clip that seems to hold a cut, unless: --set decision.rules.continuity.min=0",
     ]
 
 

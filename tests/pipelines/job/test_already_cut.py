@@ -47,6 +47,19 @@ def test_a_video_stays_whole_and_its_continuity_is_measured(video, tmp_path, rou
     assert Dataset(out).sources()["detector"].to_pylist() == ["off"]
 
 
+def test_scores_that_are_added_later_trim_nothing_either(video, tmp_path):
+    out = str(tmp_path / "out")
+    settings = ["cuts.detector=off", "scores.motion=off", "shards.write=false", "clips.min=1s"]
+    first = ["curate", str(video), "-o", out, *(f"--set={each}" for each in settings)]
+    for command in (first, ["score", out, "--set=scores.motion=coarse"]):
+        with in_process():
+            result = CliRunner().invoke(main, command)
+        assert result.exit_code == 0, result.output
+    (clip,) = Dataset(out).clips().to_pylist()
+    assert clip["crop_area"] is not None
+    assert clip["clean_reason"] is None
+
+
 def test_the_form_of_the_service_offers_it():
     (field,) = (each for each in fields() if each.path == "cuts.detector")
     assert "off" in field.choices
