@@ -141,7 +141,7 @@ class Overlays(BuiltIn):
         Column(
             "animated_still",
             "number",
-            "fraction of the time",
+            "probability",
             "a still image, also if moved, zoomed or flashed; the same as slideshow",
             "low",
             words=Words("still image", high="still image"),

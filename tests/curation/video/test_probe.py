@@ -209,7 +209,7 @@ def _packet(at: int | None, size: int) -> SimpleNamespace:
 
 
 def test_one_damaged_timestamp_is_no_restart() -> None:
-    stream = SimpleNamespace(index=0, time_base=Fraction(1, 1000))
+    stream = SimpleNamespace(index=0, codec_context=None, time_base=Fraction(1, 1000))
     times = [0, 40, 80, 9_000_000, 120, 160, 200]
     packets = [_packet(at, 100) for at in times]
     container: Any = SimpleNamespace(demux=lambda *streams: iter(packets))
@@ -242,7 +242,7 @@ def test_frames_that_only_others_are_predicted_from_are_none_of_the_film(tmp_pat
 
 def test_a_frame_that_is_said_again_does_not_end_the_film() -> None:
     """Theora shows a frame for longer by packets without data; a decoder takes those for the end."""
-    stream = SimpleNamespace(index=0, time_base=Fraction(1, 25))
+    stream = SimpleNamespace(index=0, codec_context=None, time_base=Fraction(1, 25))
     packets = [_packet(at, size) for at, size in ((0, 95), (1, 0), (2, 0), (3, 70))]
     packets.append(_packet(None, 0))  # the end
     container: Any = SimpleNamespace(demux=lambda *streams: iter(packets))
