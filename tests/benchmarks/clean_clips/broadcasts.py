@@ -11,23 +11,17 @@ part `test`.
 """
 
 from collections import Counter, defaultdict
-from pathlib import Path
 
 from tests.benchmarks.clean_clips import clean, clean_run
 from tests.benchmarks.clean_clips.clean_labels import Delivered
 from tests.benchmarks.clean_clips.clean_sheets import write_sheets
-from tests.benchmarks.harness import find_listed, new_parser, print_table, read_list
+from tests.benchmarks.harness import find_listed, print_table, read_list
 
 _MEASURES = ("shots of play", "delivered", "delivered clean")
 
 
 def main() -> None:
-    parser = new_parser(__doc__)
-    parser.add_argument("folder", type=Path)
-    parser.add_argument("work", type=Path)
-    parser.add_argument("--part", choices=("tuning", "test"), default="test")
-    parser.add_argument("--checkout", type=Path, default=Path(__file__).parents[3], help="of the product to measure")
-    options = parser.parse_args()
+    options = clean_run.options_parser(__doc__).parse_args()
     listed = (video for video in read_list("broadcasts") if video["part"] == options.part)
     videos = {str(path): video for path, video in find_listed(listed, options.folder).items()}
     options.work.mkdir(parents=True, exist_ok=True)

@@ -31,7 +31,7 @@ from tests.benchmarks.clean_clips import clean_judge, clean_peer, clean_pixels, 
 from tests.benchmarks.clean_clips import clean_labels as labels
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels
 from tests.benchmarks.clean_clips.clean_sheets import Titled, write_sheets
-from tests.benchmarks.harness import new_parser, print_table, read_list, with_interval
+from tests.benchmarks.harness import print_table, read_list, with_interval
 
 Tally = dict[str, tuple[int, int]]
 """For each measure, the count and the total of one video."""
@@ -163,11 +163,7 @@ def _hash(data: bytes) -> str:
 
 
 def _options() -> argparse.Namespace:
-    parser = new_parser(__doc__)
-    parser.add_argument("folder", type=Path)
-    parser.add_argument("work", type=Path)
-    parser.add_argument("--part", choices=("tuning", "test"), default="test")
-    parser.add_argument("--checkout", type=Path, default=Path(__file__).parents[3], help="of the product to measure")
+    parser = clean_run.options_parser(__doc__)
     parser.add_argument("--kind", choices=labels.KINDS, action="append", help="only these kinds")
     parser.add_argument("--no-filters", action="store_true", help="the baseline: curate without `--preset clean`")
     parser.add_argument("--data-juicer", metavar="PYTHON", help="measure it instead; see clean_peer.py")

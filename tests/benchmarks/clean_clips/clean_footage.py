@@ -31,7 +31,7 @@ from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import union_ratio
 from tests.benchmarks.clean_clips import clean, clean_run
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels, labelled_s
-from tests.benchmarks.harness import find_listed, new_parser, print_table, read_list
+from tests.benchmarks.harness import find_listed, print_table, read_list
 
 _MOST_TEXT = 0.07
 _FLAWS = {
@@ -70,11 +70,7 @@ def print_false_alarms(videos: dict[str, Labels]) -> None:
 
 
 def _options() -> argparse.Namespace:
-    parser = new_parser(__doc__)
-    parser.add_argument("folder", type=Path)
-    parser.add_argument("work", type=Path)
-    parser.add_argument("--part", choices=("tuning", "test"), default="test")
-    parser.add_argument("--checkout", type=Path, default=Path(__file__).parents[3], help="of the product to measure")
+    parser = clean_run.options_parser(__doc__)
     parser.add_argument("--footage", choices=_FLAWS, action="append", help="only these kinds")
     return parser.parse_args()
 

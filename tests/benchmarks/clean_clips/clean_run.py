@@ -1,5 +1,6 @@
 """Runs a checkout of the product on the videos of the clean benchmark, and keeps what it delivered."""
 
+import argparse
 import hashlib
 import io
 import json
@@ -19,7 +20,7 @@ import pyarrow.parquet as pq
 
 from tests.benchmarks.clean_clips import clean_pixels
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels, labelled_s
-from tests.benchmarks.harness import of_command, of_decoding
+from tests.benchmarks.harness import new_parser, of_command, of_decoding
 
 HD_PX = 720  # short side
 _LONGEST_CLIP_S = 21
@@ -36,6 +37,16 @@ for path in sys.argv[1:]:
     found[path] = [(times[cut.start_frame], times[cut.end_frame]) for cut in finder.detect(info)]
 print(json.dumps(found))
 """
+
+
+def options_parser(docstring: str | None) -> argparse.ArgumentParser:
+    """Return the parser of a benchmark that runs a checkout's job on a part of a list."""
+    parser = new_parser(docstring)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("work", type=Path)
+    parser.add_argument("--part", choices=("tuning", "test"), default="test")
+    parser.add_argument("--checkout", type=Path, default=Path(__file__).parents[3], help="of the product to measure")
+    return parser
 
 
 def code_version(checkout: Path) -> str:

@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 
 from pipelines.catalog.dataset import Dataset
 from tests.benchmarks.clean_clips import clean_run
-from tests.benchmarks.harness import find_listed, new_parser, print_table, read_list
+from tests.benchmarks.harness import find_listed, print_table, read_list
 
 _LOST_S = 0.25
 _WHOLE_AREA = 0.98
@@ -58,12 +58,7 @@ def mistakes_by_video(root: Path) -> dict[str, set[str]]:
 
 
 def main() -> None:
-    parser = new_parser(__doc__)
-    parser.add_argument("folder", type=Path)
-    parser.add_argument("work", type=Path)
-    parser.add_argument("--part", choices=("tuning", "test"), default="test")
-    parser.add_argument("--checkout", type=Path, default=Path(__file__).parents[3], help="of the product to measure")
-    options = parser.parse_args()
+    options = clean_run.options_parser(__doc__).parse_args()
     listed = (video for video in read_list("single_shots") if video["part"] == options.part)
     kinds = {str(path): video["kind"] for path, video in find_listed(listed, options.folder).items()}
     options.work.mkdir(parents=True, exist_ok=True)
