@@ -30,7 +30,8 @@ def copied(data: bytes, info: VideoInfo, delivery: Delivery) -> bytes | None:
     """Return the mp4 of a delivery that `may_be_copied`, or None if this clip must be encoded after all."""
     if (info.color or Color()).tone_mapping != "none" or info.frames < delivery.stored.frames:
         return None
-    is_upright = not (info.rotation or info.flipped) and info.sample_aspect_ratio == 1
+    # Scaling leaves many videos with pixels such as 4096:4095, which change the width by less than a pixel.
+    is_upright = not (info.rotation or info.flipped) and info.display_size == (info.width, info.height)
     if delivery.is_cropped and not (is_upright and info.codec in HEADER_CODECS):
         return None
     if delivery.box.left and info.pixel_format not in _WITH_LEFT_OFFSET:

@@ -56,7 +56,7 @@ def _samples(shards: Path) -> Iterator[tuple[dict[str, Any], bytes]]:
 def _squared_errors(row: dict[str, Any], mp4: bytes) -> list[float]:
     """Return those of some frames, each against the most similar source frame near its time; none if not comparable."""
     info = _probed(row["source_uri"])
-    is_upright = not (info.rotation or info.flipped) and info.sample_aspect_ratio == 1
+    is_upright = not (info.rotation or info.flipped) and info.display_size == (info.width, info.height)
     is_plain = is_upright and (info.pixel_format, row["scan"], row["tone_mapping"]) == (
         "yuv420p",
         "progressive",

@@ -130,6 +130,14 @@ def test_ten_bits_with_a_left_offset_are_encoded(clips):
     assert stream_of(made) == ("h264", (256, 128))
 
 
+@pytest.mark.parametrize(("pixel_shape", "coded_size"), [("4096/4095", (256, 112)), ("4/3", (128, 64))])
+def test_only_pixels_that_change_the_width_need_encoding(pixel_shape, coded_size):
+    stored = footage(f"pad=256:112,setsar={pixel_shape}:max=4096")
+    made = render(stored, delivery_of(stored, (0, 16, 128, 64), header_crop=True, all_sides=True))
+    assert stream_of(made) == ("h264", coded_size)
+    assert {(frame.width, frame.height) for frame in decoded(made)} == {(128, 64)}
+
+
 def test_a_clip_that_has_offsets_in_some_of_its_headers_is_encoded(tmp_path):
     """The headers of our edges hide the last rows and the source's the first ones, so no one offset fits both."""
     (tmp_path / "a.mp4").write_bytes(footage("pad=256:112", "-g 10 -bsf:v h264_metadata=crop_top=8"))
