@@ -62,7 +62,10 @@ class Clip(Mapping[str, Any]):
         return plan_delivery(self._row, self._crop_limit, masks=self._masks)
 
     def read_bytes(self, *, stored: bool = False) -> bytes:
-        """The MP4 file as shards hold it, or as it is `stored`. Raises CannotDecode if it is missing or has changed."""
+        """The MP4 file as shards with the default options hold it, or as it is `stored`.
+
+        Raises CannotDecode if it is missing or has changed.
+        """
         data = clip_media(self._dataset, self._row)
         if stored:
             return data
