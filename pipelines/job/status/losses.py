@@ -5,7 +5,7 @@ from typing import Any
 
 import pyarrow.compute as pc
 
-from curation.dataset.schema import SOURCES
+from curation.dataset.schema import CONTENT_ID, SOURCES
 from curation.decisions.decide import judge
 from curation.fetch.member import file_name
 from pipelines.catalog.dataset import Dataset
@@ -57,9 +57,11 @@ def already_cut_lines(dataset: Dataset, spec: Spec) -> list[str]:
     if spec.cuts.detector != "cascade":  # only it splits at rejected candidates
         return []
     length_s, has_no_cut = pc.field("duration_s"), pc.field("hard_cuts") + pc.field("gradual_cuts") == 0
-    is_single = has_no_cut & (length_s >= spec.clips.min) & (length_s <= spec.clips.max)
+    has_no_spans = pc.coalesce(pc.field(CONTENT_ID), pc.field("source_id")) == pc.field("source_id")
+    is_single = has_no_cut & has_no_spans & (length_s >= spec.clips.min) & (length_s <= spec.clips.max)
     is_divided = (pc.field("lost_transition_s") > 0) | (pc.field("lost_short_s") > 0) | (pc.field("clips") > 1)
     columns = ["status", "duration_s", "hard_cuts", "gradual_cuts", "lost_transition_s", "lost_short_s", "clips"]
+    columns += ["source_id", CONTENT_ID]
     videos = single = divided = 0
     for name in dataset.source_files():
         rows = dataset.source_part(name, columns).filter(pc.field("status") == "ok")

@@ -35,6 +35,13 @@ def test_the_summary_is_silent_if_every_shot_stayed_whole(tmp_path):
     assert ADVICE not in curate(edited(tmp_path, "[0]null"), "-o", tmp_path / "out")
 
 
+def test_the_summary_is_silent_if_a_list_of_time_spans_divided_the_video(tmp_path):
+    video, spans = edited(tmp_path, "[0]null"), tmp_path / "spans.csv"
+    spans.write_text(f"uri,start_s,end_s\n{video},0,1.2\n{video},1.5,2.7\n")
+    assert ADVICE not in curate(spans, "-o", tmp_path / "out")
+    assert len(Dataset(tmp_path / "out").clips()) == 2
+
+
 @pytest.mark.parametrize("route", ["flag", "set", "spec"])
 def test_a_video_stays_whole_and_its_continuity_is_measured(video, tmp_path, route):
     spec, out = tmp_path / "job.yaml", tmp_path / "out"
