@@ -239,6 +239,7 @@ def recipe_command(
             raise click.UsageError(f"{flag} goes with --from")
     if trigger_alone and not trigger_word:
         raise click.UsageError("--trigger-alone goes with --trigger-word")
+    from model.training.run_file.config_file import parse_config
     from model.training.tools.fine_tune import fine_tune
     from model.training.tools.recipe import recipe
 
@@ -249,6 +250,7 @@ def recipe_command(
                 dataset, start, decision=finetune, all_weights=all_weights, photos=photos, trigger_word=trigger_word,
                 trigger_alone=trigger_alone, task=task, prompts=prompts, images=first_frames, lora=lora, expert=expert,
             )  # fmt: skip
+            made.notes.append(f"the run will be written to {parse_config(made.text).output}")
         else:
             made = recipe(dataset, named, tiny=tiny, mini=mini)
         click.echo(made.text, nl=False)

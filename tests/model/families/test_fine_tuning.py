@@ -89,7 +89,9 @@ def test_a_run_of_all_of_svds_weights_is_the_start_of_a_lora():
     assert video("--model", "runs/lora") == video("--model", "runs/all-weights", "--lora", lora)
     assert any("spatial_res_block.conv1" in key for key in read_lora(lora)[1])
     assert "`all-weights/01-all-weights/model`" in (lora / "README.md").read_text()
-    assert parse_config(recipe("--from", "base").stdout).output == "runs/lora-2"
+    second = recipe("--from", "base")
+    assert parse_config(second.stdout).output == "runs/lora-2"
+    assert "written to runs/lora-2" in second.stderr
 
 
 @pytest.mark.parametrize(
