@@ -38,9 +38,9 @@ def run(*arguments, answer=None):
     return CliRunner().invoke(main, list(map(str, arguments)), input=answer)
 
 
-def curated(videos, out):
+def curated(videos, out, **sections):
     with in_process():
-        return curate(job(videos, out, clips={"min": "0.5 s", "max": "1 s"}, shards={"clips": 3}))
+        return curate(job(videos, out, clips={"min": "0.5 s", "max": "1 s"}, shards={"clips": 3}, **sections))
 
 
 @pytest.fixture(scope="module")
@@ -167,7 +167,7 @@ def test_a_re_encoded_copy_is_named_and_afterwards_is_no_duplicate(original, tmp
     videos.mkdir()
     shutil.copy(original / "videos/takedown.mp4", videos)
     make_film(videos / "smaller.mp4", [Shot("bikes.2", 44)], size=(96, 54))
-    dataset = curated(videos, out)
+    dataset = curated(videos, out, cuts={"detector": "off"})  # at this size, the passing van is a possible cut
     assert dataset.clips()["duplicate_of"].null_count == 2
     needles = traces(out)
     assert f"{videos}/smaller.mp4: 2 clips" in run("remove", out, "takedown.mp4", "--yes").output
