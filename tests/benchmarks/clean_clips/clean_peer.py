@@ -4,7 +4,7 @@ It needs an environment of its own, and EasyOCR's `craft_mlt_25k.pth` in `$EASYO
 
     uv venv juicer && . juicer/bin/activate
     uv pip install py-data-juicer==1.6.1 av==13.1.0 scenedetect opencv-contrib-python torch torchvision easyocr \
-        aiohttp ray
+        aiohttp ray 'jsonargparse<5'
 
 A sample of Data-Juicer keeps or drops all clips of a video together, so each clip becomes a sample of its own here.
 Its operators have their defaults, but for the limits of 2 s and of 7 % text, and three more. To save time, motion is

@@ -160,7 +160,7 @@ def _bytes_over_source(shards: Path) -> float:
 def _peer(videos: Path, python: str, precision: str) -> Run:
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
-        paths = sorted(videos.iterdir())
+        paths = _named_mp4(videos, root)
         (root / "films.csv").write_text("videoLoc\n" + "".join(f'"{path}"\n' for path in paths))
         with timed() as cost:
             _video2dataset(python, root, precision, len(paths))
@@ -168,14 +168,25 @@ def _peer(videos: Path, python: str, precision: str) -> Run:
 
 
 def _data_juicer(videos: Path, python: str) -> Run:
-    paths = [str(path) for path in sorted(videos.iterdir())]
     cpus = len(os.sched_getaffinity(0))
-    shares = [dict.fromkeys(paths[first::cpus]) for first in range(cpus)]
     with tempfile.TemporaryDirectory() as folder:
+        paths = [str(path) for path in _named_mp4(videos, Path(folder))]
+        shares = [dict.fromkeys(paths[first::cpus]) for first in range(cpus)]
         with timed() as cost, ThreadPoolExecutor(cpus) as pool:
             kept = list(pool.map(lambda share: clean_peer.kept_files(python, share, Path(folder), text=False), shares))
         files = [file for share in kept for clips in share.values() for file in clips]
         return Run(cost, sum(_video_s(file.read_bytes()) for file in files), sum(file.stat().st_size for file in files))
+
+
+def _named_mp4(videos: Path, folder: Path) -> list[Path]:
+    """Return links to the videos whose names end in `.mp4`.
+
+    video2dataset reads no `.ts` file, and Data-Juicer chooses the encoder of its clips by the name of their video.
+    """
+    links = {folder / f"{video.name}.mp4": video for video in sorted(videos.iterdir())}
+    for link, video in links.items():
+        link.symlink_to(video)
+    return list(links)
 
 
 def _video2dataset(python: str, root: Path, precision: str, videos: int) -> None:
