@@ -160,7 +160,7 @@ def _bytes_over_source(shards: Path) -> float:
 def _peer(videos: Path, python: str, precision: str) -> Run:
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
-        paths = _named_mp4(videos, root)
+        paths = _as_mp4(videos, root)
         (root / "films.csv").write_text("videoLoc\n" + "".join(f'"{path}"\n' for path in paths))
         with timed() as cost:
             _video2dataset(python, root, precision, len(paths))
@@ -170,7 +170,7 @@ def _peer(videos: Path, python: str, precision: str) -> Run:
 def _data_juicer(videos: Path, python: str) -> Run:
     cpus = len(os.sched_getaffinity(0))
     with tempfile.TemporaryDirectory() as folder:
-        paths = [str(path) for path in _named_mp4(videos, Path(folder))]
+        paths = [str(path) for path in _as_mp4(videos, Path(folder))]
         shares = [dict.fromkeys(paths[first::cpus]) for first in range(cpus)]
         with timed() as cost, ThreadPoolExecutor(cpus) as pool:
             kept = list(pool.map(lambda share: clean_peer.kept_files(python, share, Path(folder), text=False), shares))
@@ -178,15 +178,18 @@ def _data_juicer(videos: Path, python: str) -> Run:
         return Run(cost, sum(_video_s(file.read_bytes()) for file in files), sum(file.stat().st_size for file in files))
 
 
-def _named_mp4(videos: Path, folder: Path) -> list[Path]:
-    """Return links to the videos whose names end in `.mp4`.
+def _as_mp4(videos: Path, folder: Path) -> list[Path]:
+    """Return the videos as MP4 files, into which the packets of any other container are copied.
 
     video2dataset reads no `.ts` file, and Data-Juicer chooses the encoder of its clips by the name of their video.
     """
-    links = {folder / f"{video.name}.mp4": video for video in sorted(videos.iterdir())}
-    for link, video in links.items():
-        link.symlink_to(video)
-    return list(links)
+    paths = []
+    for video in sorted(videos.iterdir()):
+        path = video if video.suffix == ".mp4" else folder / f"{video.name}.mp4"
+        if path != video:
+            subprocess.run(["ffmpeg", "-nostdin", "-v", "error", "-i", video, "-c", "copy", path], check=True)
+        paths.append(path)
+    return paths
 
 
 def _video2dataset(python: str, root: Path, precision: str, videos: int) -> None:
