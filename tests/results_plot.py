@@ -25,7 +25,7 @@ CHARTS = [
         {"Clipmill, preset clean": "`--preset clean`", "Data-Juicer": "Data-Juicer", "no filters": "no filters"},
     ),
     Chart(
-        "Time for an hour of clips, on two cores (lower is better)",
+        "Time for an hour of HD clips, on two cores (lower is better)",
         "Time for an hour delivered",
         {
             "Clipmill, exact clips": "`clipmill curate` |",
