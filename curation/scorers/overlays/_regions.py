@@ -33,7 +33,7 @@ WEIGHTS = {
     "centred_line": 0.56,
 }
 _OUTLINE, _FAINT_OUTLINE = 0.5, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
-_GONE, _ALIKE = 0.25, 0.5  # below this peak, and this correlation with its clearest frame, a region has gone
+_GONE, _ALIKE = 0.4, 0.5  # below this peak, and this correlation with its clearest frame, a region has gone
 _MOST_REGIONS = 12
 _SURE = 0.9  # the peak that a region needs before a fixed camera
 _AROUND_PX = 48, 16
