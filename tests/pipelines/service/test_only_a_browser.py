@@ -122,9 +122,12 @@ def start_run(page: Page, name: str) -> None:
 def watch_sample(page: Page) -> None:
     page.get_by_role("button", name="Generate").click()
     expect(page.locator("#samples").get_by_role("button", name="Delete")).to_be_visible(timeout=PATIENCE_MS)
-    assert page.locator("#samples video").count() == 2, page.inner_text("#samples")
+    # A LoRA also keeps the step with the lowest held-out loss, which may be any.
+    chosen = {f"step-{box.get_attribute('value')}" for box in page.locator("#try fieldset :checked").all()}
+    files = {"start", "step-4", *chosen}
+    assert page.locator("#samples video").count() == len(files), page.inner_text("#samples")
     page.locator("#samples").scroll_into_view_if_needed()
-    for file in ("step-4", "start"):
+    for file in files:
         wait_until_it_plays(page, f"#samples video[src$='{file}.mp4']")
 
 
