@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
+from statistics import mean
 from typing import Any
 
 import pyarrow as pa
@@ -72,6 +73,14 @@ def rows(dataset: Dataset) -> dict[str, dict[str, Any]]:
     return {row["clip_id"]: row for row in dataset.clips().to_pylist()}
 
 
+def niqe_of_stored_clip(dataset: Dataset, row: dict[str, Any], folder: Path) -> list[float] | None:
+    """Return the score from a job whose only video is the clip."""
+    video = folder / f"{row['clip_id']}.mp4"
+    video.write_bytes(dataset.clip_bytes(row))
+    alone = curate(job(folder / video.stem, **ON, input={"uris": [str(video)]}, cuts={"detector": "off"}))
+    return alone.clips(["niqe"])["niqe"][0].as_py()
+
+
 @pytest.mark.long
 def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
     here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -92,7 +101,9 @@ def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
         assert row["motion_coarse"] == pytest.approx(whole[clip_id]["motion_coarse"], rel=0.03)
         if row["copied_s"] < row["duration_s"]:
             encoded_again += 1
-            assert row["niqe"] == pytest.approx(whole[clip_id]["niqe"], rel=0.1)
+            assert row["niqe"] == niqe_of_stored_clip(dataset, row, tmp_path)
+            if row["niqe"]:  # encoding moves that of a single blurred frame by a sixth
+                assert mean(row["niqe"]) == pytest.approx(mean(whole[clip_id]["niqe"]), rel=0.1)
             continue
         # In its source, the detector also sees the shots beside the clip.
         assert row["continuity"] == pytest.approx(whole[clip_id]["continuity"], abs=0.1)
