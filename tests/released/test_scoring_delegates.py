@@ -46,6 +46,21 @@ def test_motion_columns_has_motion_camera_flaws_and_bars(tmp_path):
     assert (columns["camera_error"], columns["black_error"], small) == ("damaged", "damaged", None)
 
 
+def test_motion_scores_an_input_whose_row_lacks_the_size_and_the_frame_rate():
+    from curation.scorers.motion.coarse_flow import grey_frames
+    from curation.scorers.motion.scorer import Motion
+    from curation.scoring.scorer import ClipInput, Context, LumaFrames
+
+    frames = camera_move(film_frames("bikes.mp4", 1)[0], shifts([(4 * step, 0) for step in range(4)]))
+    gray = np.stack(grey_frames(frames, 96))
+    scorer = Motion()
+    scorer.setup(Context())
+    row = {"frames": 4, "duration_s": 2.0}
+    (columns,) = scorer.score([ClipInput(frames, np.arange(4) / 2, b"", row, LumaFrames(gray, gray))])
+    assert columns["camera"] == "horizontal"
+    assert columns["motion_coarse"] == pytest.approx(0.23, abs=0.02)  # as in 0.10
+
+
 def scored_by(actor, clip):
     block = message("segment", "x", {"source_id": "a", "index": 0}, pack(Segment("a", 0, [clip])))
     return unpack("a", 0, messages(actor(block))[0][3]).clips[0].row

@@ -97,8 +97,9 @@ def _path_values(clip: ClipInput) -> dict[str, Any]:
     from curation.scorers.frames import frames_of
     from curation.scorers.motion._camera_label import label_and_confidence, path_at_2_fps
 
-    # A program that builds the input itself may give only the frames at 2 fps.
-    path = frames_of(clip).scene(clip.row).camera_path if clip.luma else path_at_2_fps(clip.frames, clip.times)
+    # A program that builds the input itself may give only the frames at 2 fps, or a row without the video's format.
+    has_scene = clip.luma and all(clip.row.get(name) for name in ("width", "height", "rate_fps"))
+    path = frames_of(clip).scene(clip.row).camera_path if has_scene else path_at_2_fps(clip.frames, clip.times)
     label, confidence = label_and_confidence(path)
     return {"camera": label, _CONFIDENCE.name: confidence, "motion_subject": round(path.subject_speed(), 3)}
 
