@@ -89,7 +89,7 @@ SMOKE_RUNS = {
     "overlay_regions VIDEOS VIDEOS": "regions are overlays",
     "ratings aesthetic RATED --head RATED/head.pth": "| all | 8 |",
     "ratings similarity RATED": "| 16 | 8 |",
-    "rule_gains SHOT work --every 20": "1 real videos and 2 edited shots",
+    "rule_gains SHOT work --every 20": "1 real videos and 3 edited shots",
     "run_page work --steps 20000": "with its cache",
     "search VIDEOS conse": "R@10 1.00",
     "search_recall MSR --model conse --frames 8 --part tuning": "200 candidates: 1.000",

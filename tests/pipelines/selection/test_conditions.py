@@ -19,10 +19,10 @@ TEXTS = ["a dog", "A Dog", "100%_cat"]
 IDENTITY = ("clip_id", "source_id", "gate")
 
 
-def any_value(field, rng):
+def any_value(field, rng, may_lack):
     """One of a few, so that thresholds are met exactly; now and then none."""
     score = BUILT_IN.get(field.name)
-    if rng.random() < (0.9 if field.name.endswith("_error") else 0.1):
+    if may_lack and rng.random() < (0.9 if field.name.endswith("_error") else 0.1):
         return None
     if field.type == pa.list_(pa.float32()):
         return rng.choice(NUMBERS, 3).tolist()
@@ -40,8 +40,9 @@ def selections(tmp_path_factory):
     """All clips, and the same with `crop: auto`. Every column has values."""
     rng = np.random.default_rng(0)
 
-    def fill(_, row):
-        row.update({field.name: any_value(field, rng) for field in CLIPS if field.name not in IDENTITY})
+    def fill(number, row):
+        fields = [field for field in CLIPS if field.name not in IDENTITY]
+        row.update({field.name: any_value(field, rng, may_lack=number > 0) for field in fields})
         row.update(duration_s=2.0, clean_left=0, clean_top=0, clean_right=rng.choice([0.5, 1]), clean_bottom=0.75)
         box = {"left": 0.1, "top": 0.1, "right": 0.3, "bottom": 0.2, "start_s": 0.0, "end_s": 2.0}
         row.update(overlay_boxes=[box | {"probability": rng.choice([0.5, 0.9])}])
