@@ -175,9 +175,11 @@ def test_tokens_roles_and_limits_hold_under_the_path(served: Proxied) -> None:
         assert anybody.get("/d/corpus/download.csv").status_code == 401
         assert httpx.get(f"{served.direct}/api/jobs", trust_env=False).status_code == 401
         refused(reader.post("/d/corpus/browse/edit", json={}), 403, "needs the role submit")
-        for _ in range(20):  # the answer comes while nginx is still sending
-            refused(reader.post("/api/jobs", content=b" " * (8 << 20)), 413, "larger than 1048576")
         refused(reader.get("/api/nothing"), 404, "there is nothing at")
+    # The answer comes while nginx is still sending. It then closes the connection unannounced, so none is used again.
+    for _ in range(20):
+        with served.http("read") as reader:
+            refused(reader.post("/api/jobs", content=b" " * (8 << 20)), 413, "larger than 1048576")
 
 
 def test_the_dashboard_works_behind_a_proxy_that_removes_the_path(tmp_path: Path, browser: Browser) -> None:
