@@ -21,7 +21,7 @@ PYTHON ?= $(shell system=$$(python3 -c 'import sys; print("/usr/bin/python%d.%d"
 TORCH ?= $(if $(filter test-gpu,$(MAKECMDGOALS)),cuda,cpu)
 FOLDER :=
 COVERED := quick,slow
-# The names of 0.9 for parts of a tier (tests/released/groups.py).
+# The names of 0.9 for parts of a tier (tests/stored/groups.py).
 GROUP := slow
 LONG_GROUPS := long-benchmarks long-walk-throughs long-trainers long-models long-training long-jobs long-datasets
 VERSIONS ?= newest lowest python3.13

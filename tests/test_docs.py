@@ -14,7 +14,7 @@ from pipelines.commands.main import COMMANDS, main
 from tests import results_plot
 from tests.manual_site import PAGES
 from tests.references import FENCED, ROOT, regenerated
-from tests.released.groups import LONG_GROUPS
+from tests.stored.groups import LONG_GROUPS
 
 pytestmark = pytest.mark.quick
 each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -111,7 +111,7 @@ def test_the_pages_that_the_code_names_exist():
 def test_releases_are_called_by_number_and_the_changelog_has_each():
     table = ROOT / "docs/reference/format.md"
     commits = dict(re.findall(r"^\| (\d+\.\d+) \| `(\w{7})` ", table.read_text(), re.M))
-    assert set(commits.values()) == {path.stem for path in ROOT.glob("tests/released/*.json")}
+    assert set(commits.values()) == {path.name.removesuffix(".tar.xz") for path in ROOT.glob("tests/stored/*.tar.xz")}
     for page in set(PAGES) - {table}:
         assert not [commit for commit in commits.values() if commit in page.read_text()], page
     current = clipmill.__version__.rpartition(".")[0]

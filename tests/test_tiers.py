@@ -11,7 +11,7 @@ from collections import Counter
 import pytest
 import yaml
 
-from tests.released.groups import LONG_GROUPS
+from tests.stored.groups import LONG_GROUPS
 from tests.sweeps import with_long
 from tests.tiers import TESTS
 
@@ -46,13 +46,13 @@ def test_new(): ...
 @pytest.fixture
 def collect(tmp_path):
     """Runs pytest with the project's settings and its two plugins on `FILES`."""
-    for name in ("pyproject.toml", "tests/tiers.py", "tests/released/groups.py"):
+    for name in ("pyproject.toml", "tests/tiers.py", "tests/stored/groups.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     for name, source in FILES.items():
         (tmp_path / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "tests" / name).write_text(f"import pytest\n{source}")
-    plugins = ["-p", "tests.tiers", "-p", "tests.released.groups"]
+    plugins = ["-p", "tests.tiers", "-p", "tests.stored.groups"]
     environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(tmp_path)}
 
     def run(arguments):

@@ -41,7 +41,7 @@ FULL = (
     # torch, diffusers, peft
     "model/conditioning/test_latents.py",
     "model/evaluation/test_evaluation.py::test_lpips_has_the_packages_numbers_and_the_given_backbone",
-    "released/test_stored_wan.py",
+    "stored/test_stored_wan.py",
     "model/network/test_unet_parity.py",
     "model/tasks/test_tasks_camera_lora.py",
     "model/tasks/test_tasks_diffusers.py",

@@ -23,7 +23,7 @@ from pipelines.trainers.run import Order, export_for, preview
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.test_cropped_scores import write_video
-from tests.released.test_stored_jobs import run
+from tests.stored.test_stored_jobs import run
 
 BEST = {"copies": {"keep": "best"}}
 JOB = {"clips": {"min": "1 s"}, "scores": {"text": "off"}, "shards": {"write": False}}

@@ -15,7 +15,7 @@ from curation.fetch.input_policy import InputPolicy
 from pipelines.catalog.decisions.files import decide
 from pipelines.spec.changes import Scoring
 from tests.pipelines.service.stepped_service import LOCAL, Service, refused
-from tests.released.list_names import routes_of
+from tests.stored.list_names import routes_of
 from tests.synthetic import make_dataset
 
 

@@ -11,8 +11,8 @@ from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
 from tests.pipelines.job.in_process import in_process
 from tests.references import ROOT
-from tests.released.answers import of_dataset, of_shards, run
-from tests.released.make_large import draw_videos, write_job
+from tests.stored.answers import of_dataset, of_shards, run
+from tests.stored.make_large import draw_videos, write_job
 
 
 def paths_to_back_up() -> list[str]:

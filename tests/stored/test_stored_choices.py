@@ -1,6 +1,6 @@
 """What a person decided about footage in a release's datasets gives the answers that the release gave.
 
-`tests.released.make_choices` says what was decided.
+`tests.stored.make_choices` says what was decided.
 """
 
 import json
@@ -14,10 +14,10 @@ import pytest
 import clipmill
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.kill_points import files_with
-from tests.released import answers
-from tests.released.answers import approximately, run
-from tests.released.make_choices import DATASETS, EXPORTED, LATER, trainer_export
-from tests.released.stored import unpacked
+from tests.stored import answers
+from tests.stored.answers import approximately, run
+from tests.stored.make_choices import DATASETS, EXPORTED, LATER, trainer_export
+from tests.stored.stored import unpacked
 
 ARCHIVES = sorted(Path(__file__).parent.glob("choices/*.tar.xz"))
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.released.answers import approximately, of_shards, run
-from tests.released.make_versions import search_by_index
-from tests.released.stored import unpacked
+from tests.stored.answers import approximately, of_shards, run
+from tests.stored.make_versions import search_by_index
+from tests.stored.stored import unpacked
 
 ARCHIVES = sorted(Path(__file__).with_name("versions").glob("*.tar.xz"))
 

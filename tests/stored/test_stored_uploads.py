@@ -13,8 +13,8 @@ from pipelines.api.whole_job import curate
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.service.stepped_service import Service
-from tests.released.answers import of_dataset, run
-from tests.released.stored import PLACE, unpacked
+from tests.stored.answers import of_dataset, run
+from tests.stored.stored import PLACE, unpacked
 from tests.synthetic import mp4
 
 ARCHIVES = sorted(Path(__file__).with_name("uploads").glob("*.tar.xz"))

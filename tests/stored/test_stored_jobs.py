@@ -17,7 +17,7 @@ from pipelines.spec import read_spec
 from pipelines.spec.presets import with_preset
 from tests import media
 from tests.pipelines.job.in_process import in_process
-from tests.released.stored import ARCHIVES, NEWEST, unpacked
+from tests.stored.stored import ARCHIVES, NEWEST, unpacked
 
 RELEASES = [archive.name.partition(".")[0] for archive in ARCHIVES]
 ALWAYS = {("rerun", "0dda533", "clean"), ("resume", "9e80cf6", "clean")}

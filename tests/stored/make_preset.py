@@ -1,6 +1,6 @@
-"""Makes datasets with the preset `clean`: `tests/released/preset/COMMIT.tar.xz`.
+"""Makes datasets with the preset `clean`: `tests/stored/preset/COMMIT.tar.xz`.
 
-python -m tests.released.make_preset          # in a checkout of the release, with its own environment
+python -m tests.stored.make_preset          # in a checkout of the release, with its own environment
 
 videos/     pans over textures, from sharp to blurred, so that another threshold keeps other clips
 dataset/    they, curated with CURATE
@@ -15,8 +15,8 @@ from click.testing import CliRunner
 
 from pipelines.commands.main import main as clipmill
 from tests.model.training.training_shards import encode
-from tests.released.list_names import release
-from tests.released.stored import PLACE, alone, pack
+from tests.stored.list_names import release
+from tests.stored.stored import PLACE, alone, pack
 
 BLURS_PX = (0.3, 0.5, 0.58, 0.65, 0.72, 0.8, 2.0)
 CHANGES = ("clips.min=1s", "scores.text=off", "decision.rules.slideshow.max=1", "decision.rules.split_screen.max=1")

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 import clipmill
 from pipelines.commands.main import main
 from tests.pipelines.job.in_process import in_process
-from tests.released.stored import unpacked
+from tests.stored.stored import unpacked
 
 ARCHIVE = Path(__file__).with_name("9e80cf6.tar.xz")  # the first release that had all these
 

@@ -1,6 +1,6 @@
-"""Makes a dataset with the layout of a large one: `tests/released/large/COMMIT.tar.xz`.
+"""Makes a dataset with the layout of a large one: `tests/stored/large/COMMIT.tar.xz`.
 
-python -m tests.released.make_large          # in a checkout of the release, with its own environment
+python -m tests.stored.make_large          # in a checkout of the release, with its own environment
 
 videos/        fifteen videos of two shots each
 dataset/       twelve of them, curated in two runs, with a table file for each; a split, edits, a removal and shards
@@ -23,9 +23,9 @@ from pipelines.job.curate import curate
 from pipelines.job.spec import read_spec
 from pipelines.job.status.live import Progress
 from tests.model.training.training_shards import encode, moving_square
-from tests.released.answers import of_dataset, of_shards, run
-from tests.released.list_names import release
-from tests.released.stored import alone, pack
+from tests.stored.answers import of_dataset, of_shards, run
+from tests.stored.list_names import release
+from tests.stored.stored import alone, pack
 
 RULES = {"rules": {"motion.coarse": {"drop_lowest": "25%"}, "validation_split": {"fraction": "25%"}}}
 

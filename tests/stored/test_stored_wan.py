@@ -8,9 +8,9 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from tests.released.answers import run
-from tests.released.make_wan import LORA, LOSSES, RUNS, STEPS, STOPPED_AFTER
-from tests.released.stored import unpacked
+from tests.stored.answers import run
+from tests.stored.make_wan import LORA, LOSSES, RUNS, STEPS, STOPPED_AFTER
+from tests.stored.stored import unpacked
 
 ARCHIVES = sorted(Path(__file__).with_name("wan").glob("*.tar.xz"))
 

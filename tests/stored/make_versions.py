@@ -1,6 +1,6 @@
-"""Makes a dataset with kept and held versions and a search index: `tests/released/versions/COMMIT.tar.xz`.
+"""Makes a dataset with kept and held versions and a search index: `tests/stored/versions/COMMIT.tar.xz`.
 
-python -m tests.released.make_versions        # in a checkout of the release, after `make_stored`
+python -m tests.stored.make_versions        # in a checkout of the release, after `make_stored`
 
 dataset/       that of `make_stored`, whose unfinished run holds its first export. That export is also kept as `march`.
                Then one video was dropped, and the dataset exported again and indexed.
@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from tests.released.answers import of_shards, run
-from tests.released.list_names import release
-from tests.released.stored import pack, unpacked
+from tests.stored.answers import of_shards, run
+from tests.stored.list_names import release
+from tests.stored.stored import pack, unpacked
 
 
 def main() -> None:

@@ -12,9 +12,9 @@ import clipmill
 from curation.fetch.input_policy import VARIABLE, InputPolicy
 from pipelines.service.jobs import Jobs
 from tests.pipelines.fake_ray import FakeRay
-from tests.released.answers import approximately, of_dataset, of_shards, run
-from tests.released.make_unfinished import trained_weights
-from tests.released.stored import unpacked
+from tests.stored.answers import approximately, of_dataset, of_shards, run
+from tests.stored.make_unfinished import trained_weights
+from tests.stored.stored import unpacked
 
 ARCHIVES = sorted(Path(__file__).with_name("unfinished").glob("*.tar.xz"))
 

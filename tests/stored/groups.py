@@ -13,7 +13,7 @@ _CI_GROUPS = {
     "curation": ("curation/",),
     "model": ("model/",),
     "jobs": (*_JOBS, "pipelines/service/", "workers/"),
-    "recovery": ("pipelines/together/", "released/"),
+    "recovery": ("pipelines/together/", "stored/"),
     "datasets": ("",),
 }
 LONG_GROUPS = {

@@ -1,6 +1,6 @@
-"""Makes interrupted LoRAs of a tiny Wan: `tests/released/wan/COMMIT.tar.xz`.
+"""Makes interrupted LoRAs of a tiny Wan: `tests/stored/wan/COMMIT.tar.xz`.
 
-python -m tests.released.make_wan             # in a checkout of the release
+python -m tests.stored.make_wan             # in a checkout of the release
 
 wan/                  the model with its random weights, so that later changes to the tests' tiny model do not matter
 videos/, dataset/     captioned videos at 24, 25 and 30 fps, where the model has 16, and their dataset
@@ -23,9 +23,9 @@ from tests.model.families.tiny_wan import write_wan
 from tests.model.training.test_training_unattended import before_step
 from tests.model.training.training_shards import encode, moving_square
 from tests.pipelines.job.in_process import in_process
-from tests.released.answers import run
-from tests.released.list_names import release
-from tests.released.stored import alone, pack
+from tests.stored.answers import run
+from tests.stored.list_names import release
+from tests.stored.stored import alone, pack
 
 RUNS = {"on-clips": "dataset/shards/default", "on-latents": "precomputed"}
 """The folder that each run reads."""

@@ -12,7 +12,7 @@ import pytest
 PLACE = Path("/tmp/clipmill-released")
 """The same folder on every machine."""
 ARCHIVES = sorted(Path(__file__).parent.glob("*.tar.xz"))
-"""One for each release, called by its commit; `tests.released.make_stored` makes them."""
+"""One for each release, called by its commit; `tests.stored.make_stored` makes them."""
 NEWEST = Path(__file__).with_name("a3424b7.tar.xz")
 _WITH_JUMP_CUTS = ("a3424b7",)
 

@@ -1,6 +1,6 @@
-"""Makes a service's jobs with uploads: `tests/released/uploads/COMMIT.tar.xz`.
+"""Makes a service's jobs with uploads: `tests/stored/uploads/COMMIT.tar.xz`.
 
-python -m tests.released.make_uploads         # in a checkout of the release
+python -m tests.stored.make_uploads         # in a checkout of the release
 
 data/phone/     a finished job on uploads with their captions; one video's C2PA manifest says that it is generated
 data/waiting/   a job that has got one video with its caption, and waits for more
@@ -14,8 +14,8 @@ from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.test_content_credentials import GENERATED, created, signed
 from tests.pipelines.service.stepped_service import Service
 from tests.pipelines.service.test_uploads import BLUE, RED, begin, curate_uploads, put
-from tests.released.list_names import release
-from tests.released.stored import alone, pack
+from tests.stored.list_names import release
+from tests.stored.stored import alone, pack
 
 
 def main() -> None:

@@ -1,6 +1,6 @@
-"""Makes what a release stores, for the releases after it to open: `tests/released/COMMIT.tar.xz`.
+"""Makes what a release stores, for the releases after it to open: `tests/stored/COMMIT.tar.xz`.
 
-python -m tests.released.make_stored          # in a checkout of the release, with its own environment; minutes
+python -m tests.stored.make_stored          # in a checkout of the release, with its own environment; minutes
 
 films/                three films of drawn squares: three shots, two, and one without a cut
 dataset/              they, curated with the offline models; two decisions, exported and reported
@@ -30,8 +30,8 @@ from safetensors.torch import save_file
 from pipelines.spec import parse_spec
 from tests.model.training.training_shards import encode, moving_square
 from tests.pipelines.service.service_rig import Rig
-from tests.released.list_names import release
-from tests.released.stored import SAMPLE, alone, pack
+from tests.stored.list_names import release
+from tests.stored.stored import SAMPLE, alone, pack
 
 FILMS = {"one-shot.mp4": (1,), "three-shots.mp4": (2, 3, 4), "two-shots.mp4": (5, 6)}
 CLIPS = {"min": "1 s", "max": "4 s"}

@@ -14,9 +14,9 @@ from pipelines.job.saved_rules import filters_in
 from pipelines.spec import parse_spec
 from pipelines.spec.former_models import with_former_models
 from tests.pipelines.job.in_process import in_process
-from tests.released.make_preset import CURATE, pan
-from tests.released.stored import NEWEST, unpacked
-from tests.released.test_stored_jobs import clip_ids, run
+from tests.stored.make_preset import CURATE, pan
+from tests.stored.stored import NEWEST, unpacked
+from tests.stored.test_stored_jobs import clip_ids, run
 
 FOLDER = Path(__file__).with_name("preset")
 RELEASES = sorted(archive.name.partition(".")[0] for archive in FOLDER.glob("*.tar.xz"))

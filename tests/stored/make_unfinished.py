@@ -1,6 +1,6 @@
-"""Makes work that an upgrade interrupts: `tests/released/unfinished/COMMIT.tar.xz`, which adds to `make_stored`'s.
+"""Makes work that an upgrade interrupts: `tests/stored/unfinished/COMMIT.tar.xz`, which adds to `make_stored`'s.
 
-python -m tests.released.make_unfinished      # in a checkout of the release, after `make_stored`
+python -m tests.stored.make_unfinished      # in a checkout of the release, after `make_stored`
 
 answers.json           the clips of `edited/` as the release delivered them: smart-cut, and cropped in its shards
 averages.safetensors   the averaged weights that the release exported when it resumed `run/` to its end
@@ -20,10 +20,10 @@ from curation.fetch.input_policy import InputPolicy
 from pipelines.service.jobs import Jobs
 from pipelines.service.runs import RunOrder
 from tests.pipelines.fake_ray import FakeRay
-from tests.released.answers import of_dataset, of_shards, run
-from tests.released.list_names import release
-from tests.released.make_stored import TRAINED
-from tests.released.stored import pack, unpacked
+from tests.stored.answers import of_dataset, of_shards, run
+from tests.stored.list_names import release
+from tests.stored.make_stored import TRAINED
+from tests.stored.stored import pack, unpacked
 
 
 def main() -> None:

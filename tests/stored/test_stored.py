@@ -35,7 +35,7 @@ from pipelines.spec import Spec
 from tests import media
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
-from tests.released.stored import ARCHIVES, NEWEST, SAMPLE, unpacked
+from tests.stored.stored import ARCHIVES, NEWEST, SAMPLE, unpacked
 
 WITH_ALL_SCORES = ()  # releases after which no default score was added
 

@@ -1,6 +1,6 @@
-"""Makes datasets with everything that a person can decide about footage: `tests/released/choices/COMMIT.tar.xz`.
+"""Makes datasets with everything that a person can decide about footage: `tests/stored/choices/COMMIT.tar.xz`.
 
-python -m tests.released.make_choices          # in a checkout of the release, with its own environment
+python -m tests.stored.make_choices          # in a checkout of the release, with its own environment
 
 videos/, large-videos/    one shot each, cut into clips of 2 s; every frame is brighter than the one before
 corrected/                trims, splits, joins, crops, edits, tags, a set, a joined column, a split, a removal
@@ -25,10 +25,10 @@ import yaml
 import clipmill
 from tests.model.training.training_shards import encode, moving_square
 from tests.pipelines.job.in_process import in_process
-from tests.released import answers
-from tests.released.answers import run
-from tests.released.list_names import release
-from tests.released.stored import PLACE, alone, pack
+from tests.stored import answers
+from tests.stored.answers import run
+from tests.stored.list_names import release
+from tests.stored.stored import PLACE, alone, pack
 
 DATASETS = ("corrected", "spans", "part-a", "part-b", "merged", "large")
 EXPORTED = ("corrected", "spans", "merged")

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from tests.pipelines.job.in_process import in_process
-from tests.released.answers import approximately, of_dataset, of_shards, run
-from tests.released.stored import unpacked
+from tests.stored.answers import approximately, of_dataset, of_shards, run
+from tests.stored.stored import unpacked
 
 ARCHIVES = sorted(Path(__file__).with_name("large").glob("*.tar.xz"))
 

@@ -4,7 +4,7 @@ import pytest
 
 from curation.cuts import margins
 from curation.cuts.cascade import detector
-from tests.released.stored import finds_jump_cuts
+from tests.stored.stored import finds_jump_cuts
 
 
 @pytest.fixture

@@ -1,10 +1,10 @@
 """Lists what a program written against Clipmill may name: modules, functions, classes, commands, HTTP routes.
 
-    python -m tests.released.list_names > tests/released/COMMIT.json
+    python -m tests.stored.list_names > tests/stored/COMMIT.json
 
 A name is public if it has no leading underscore, and belongs to the module that defines it; a package also offers what
 its `__all__` says, with the members of the classes that it takes from its private modules.
-`tests/released/test_names.py` compares the list of a release with the code of today.
+`tests/stored/test_names.py` compares the list of a release with the code of today.
 """
 
 import ast
