@@ -143,7 +143,7 @@ def _parameters(function: Any) -> Entry:
 
 def commands() -> dict[str, Entry]:
     """Every command with its parameters, and what each option takes: `clipmill curate`, `clipmill curate --set`."""
-    from pipelines.cli import main as clipmill
+    from pipelines.commands.main import main as clipmill
 
     return dict(_commands("clipmill", clipmill, click.Context(clipmill)))
 
@@ -180,9 +180,8 @@ def _option(option: click.Option) -> Entry:
 
 def routes() -> dict[str, Entry]:
     """Every route of the service and its dashboard, with the query parameters it declares: `GET /api/jobs`."""
-    from curation.input_policy import InputPolicy
-    from pipelines.ray_jobs import RayJobs
-
+    from curation.fetch.input_policy import InputPolicy
+    from pipelines.job.cluster.ray_jobs import RayJobs
     from pipelines.service.app import create_app
     from pipelines.service.jobs import Jobs
 

@@ -198,7 +198,7 @@ def merge(place: Path) -> None:
 
 
 def make_large(place: Path) -> None:
-    with patch("pipelines.job.store.commit.ROWS_PER_FILE", 2):
+    with patch("pipelines.store.commit.ROWS_PER_FILE", 2):
         out = curate(place, "large", ["large-videos"], {"source_uri": {"not_matches": ["*19.mp4"]}} | SPLIT)
     assert len(list(out.glob("clips/*.parquet"))) > 8
     run("edit", "drop", out, clips_of(out, 10)[0])

@@ -8,8 +8,6 @@ stopped/       a copy of it, whose job was interrupted while it added the other 
 answers.json   what the release said about both, and about `stopped/` once it had resumed the job
 """
 
-# isort: skip_file
-# These are the modules of a release, and their order would depend on which of them exist today.
 import json
 import shutil
 from pathlib import Path
@@ -19,9 +17,9 @@ import numpy as np
 import pytest
 import yaml
 
-from pipelines.job.curate import curate
-from pipelines.job.spec import read_spec
+from pipelines.api.whole_job import curate
 from pipelines.job.status.live import Progress
+from pipelines.spec import read_spec
 from tests.model.training.training_shards import encode, moving_square
 from tests.stored.answers import of_dataset, of_shards, run
 from tests.stored.list_names import release
@@ -32,7 +30,7 @@ RULES = {"rules": {"motion.coarse": {"drop_lowest": "25%"}, "validation_split": 
 
 def main() -> None:
     """Make everything, and pack it."""
-    with alone() as place, mock.patch("pipelines.job.store.commit.ROWS_PER_FILE", 1):
+    with alone() as place, mock.patch("pipelines.store.commit.ROWS_PER_FILE", 1):
         dataset, stopped = place / "dataset", place / "stopped"
         make_dataset(place)
         answers = {"dataset": of_dataset(dataset), "shards": of_shards(dataset / "shards/moving")}

@@ -22,11 +22,11 @@ from pathlib import Path
 import cv2
 import numpy as np
 import yaml
-from pipelines.curate import curate
-from pipelines.live import Progress
 from safetensors import safe_open
 from safetensors.torch import save_file
 
+from pipelines.api.whole_job import curate
+from pipelines.job.status.live import Progress
 from pipelines.spec import parse_spec
 from tests.model.training.training_shards import encode, moving_square
 from tests.pipelines.service.service_rig import Rig

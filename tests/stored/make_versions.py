@@ -51,9 +51,9 @@ def search_by_index(dataset: Path, example: str) -> list[dict[str, Any]]:
 @contextmanager
 def _index_for_few_clips() -> Iterator[None]:
     with (
-        mock.patch("pipelines.catalog.search.embedding_file.LARGE_FILE", 1),
-        mock.patch("pipelines.catalog.search.index.EXACT_UP_TO", 1),
-        mock.patch("pipelines.catalog.search.vectors.RERANKED", 1),
+        mock.patch("pipelines.search.embedding_file.LARGE_FILE", 1),
+        mock.patch("pipelines.search.index.EXACT_UP_TO", 1),
+        mock.patch("pipelines.search.vectors.RERANKED", 1),
     ):
         yield
 

@@ -1,7 +1,4 @@
-"""What a release stored opens whole, and is gone on with: datasets, decisions, shards, models, training runs, jobs.
-
-This is a program as people wrote it for the release: it names modules as they were called then.
-"""
+"""What a release stored opens whole, and is gone on with: datasets, decisions, shards, models, training runs, jobs."""
 
 import io
 import json
@@ -16,16 +13,16 @@ import pytest
 import webdataset
 import yaml
 from click.testing import CliRunner
-from curation.input_policy import InputPolicy
-from curation.rules import parse_rules
 from fastapi import FastAPI
 from PIL import Image
-from pipelines.cli import main
-from pipelines.dataset import Dataset
 from starlette.testclient import TestClient
 
+from curation.decisions.rules import parse_rules
+from curation.fetch.input_policy import InputPolicy
 from curation.weights.registry import name_of
+from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
+from pipelines.commands.main import main
 from pipelines.dashboard.registry import Registry, Runs
 from pipelines.dashboard.run_page.routes import run_routes
 from pipelines.service.app import create_app

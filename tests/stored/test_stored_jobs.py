@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 import yaml
 from click.testing import CliRunner
-from pipelines.catalog.decide import read_decision, read_rows
 
 import clipmill
 from curation.decisions import presets
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.commands.main import main
 from pipelines.spec import read_spec
 from pipelines.spec.presets import with_preset
