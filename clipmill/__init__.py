@@ -27,12 +27,14 @@ if _typing.TYPE_CHECKING:
     from model.training.family import Family as Family
     from model.training.run_file.config_file import ConfigError as ConfigError
     from model.training.step.encoding import Batch as Batch
-    from pipelines.api.clips import Clip, Clips
+    from pipelines.api.clips import Clips
     from pipelines.api.clips import open_clips as open
     from pipelines.api.jobs import curate, merge, score
-    from pipelines.api.removal import Deletion, prune, remove
+    from pipelines.api.removal import prune, remove
     from pipelines.catalog.dataset import DatasetError
+    from pipelines.changes.removal.plan import Deletion
     from pipelines.errors import JobFailed, Refused
+    from pipelines.selection.clip import Clip
     from pipelines.spec import SpecError
 
 __all__ = [
@@ -68,13 +70,15 @@ _MODULES = {
     "curation.scoring.scorer": "Audio ClipInput Context Frames Scorer",
     "curation.decisions.rules": "RulesError",
     "curation.errors": "CannotScore",
-    "pipelines.api.clips": "Clip Clips open",
+    "pipelines.api.clips": "Clips open",
+    "pipelines.selection.clip": "Clip",
     "pipelines.errors": "JobFailed Refused",
     "pipelines.api.jobs": "curate merge score",
-    "pipelines.api.removal": "Deletion prune remove",
+    "pipelines.api.removal": "prune remove",
+    "pipelines.changes.removal.plan": "Deletion",
     "curation.cluster.connection": "ClusterError",
     "pipelines.spec": "SpecError",
-    "pipelines.catalog.decisions.files": "DatasetError",
+    "pipelines.catalog.dataset": "DatasetError",
 }
 _OF_THE_TRAINER = {
     "model.api": "batches sample train",

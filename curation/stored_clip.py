@@ -16,13 +16,13 @@ from curation.clips.delivery import plan_delivery
 from curation.clips.join import joined
 from curation.clips.render import render
 from curation.cuts.continuity import possible_cuts
-from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode
+from curation.scoring.finished_clip import FinishedClip
 from curation.source import KEY_SHORT_SIDE_PX, MOTION_FPS, SMALL_SHORT_SIDE_PX, SharedFrameScorers, SourceSettings
 from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
+from curation.video.info import VideoInfo
 from curation.video.luma import ClipLuma, collecting
-from curation.video.probe import VideoInfo
 from curation.video.telecine import CYCLE
 
 

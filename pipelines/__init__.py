@@ -9,9 +9,9 @@ hooks.FUNCTIONS.update(
     {
         "finish_removal": "pipelines.changes.removal.remove:finish_removal",
         "finish_pruning": "pipelines.changes.removal.prune:finish_pruning",
-        "finish_choices": "pipelines.choices.front:finish_change",
+        "finish_choices": "pipelines.choices.clip_changes:finish_change",
         "before_adding": "pipelines.choices.front:hold_before_adding",
         "before_replacing": "pipelines.choices.front:hold_before_replacing",
-        "after_storing": "pipelines.choices.front:follow_footage",
+        "after_storing": "pipelines.choices.joined_columns:follow_footage",
     }
 )

@@ -24,7 +24,6 @@ from tests.examples import load_profile
 pytest_plugins = [
     "tests.crashes",
     "tests.tiers",
-    "tests.stored.groups",
     "tests.scheduling",
     "tests.object_store",
     "tests.cloud_stores",

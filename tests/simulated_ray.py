@@ -20,12 +20,13 @@ from unittest.mock import patch
 from ray.exceptions import RayError, RayTaskError
 
 from curation.cluster import view
+from curation.cluster.nodes import RayNode
 from pipelines.job.cluster.membership import Grant
 from pipelines.job.execution import _actors, _launcher, on_ray
 from pipelines.job.execution.division import divided, part_of
 from pipelines.job.execution.executor import Stage
 from pipelines.job.resources.demands import Pool
-from pipelines.job.resources.nodes import RayNode, largest, total
+from pipelines.job.resources.nodes import largest, total
 from pipelines.job.resources.placement import Footprint
 from pipelines.job.resources.share import Share, shares
 from tests.benchmarks.clusters.gpu_costs import Node

@@ -14,7 +14,6 @@ from pipelines.commands.main import COMMANDS, main
 from tests import results_plot
 from tests.manual_site import PAGES
 from tests.references import FENCED, ROOT, regenerated
-from tests.stored.groups import LONG_GROUPS
 
 pytestmark = pytest.mark.quick
 each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -94,7 +93,6 @@ def test_benchmark_modules_and_make_targets_exist(page):
     paths = {name: ROOT / name.replace(".", "/") for name in modules}
     assert not [name for name, path in paths.items() if not (path.is_dir() or path.with_suffix(".py").exists())]
     targets = re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), re.M)
-    targets += LONG_GROUPS
     assert set(re.findall(r"(?:`|^)make ([\w-]+)(?:[` ]|$)", text, re.M)) <= set(targets)
 
 

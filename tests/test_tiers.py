@@ -11,7 +11,6 @@ from collections import Counter
 import pytest
 import yaml
 
-from tests.stored.groups import LONG_GROUPS
 from tests.sweeps import with_long
 from tests.tiers import TESTS
 
@@ -45,18 +44,17 @@ def test_new(): ...
 
 @pytest.fixture
 def collect(tmp_path):
-    """Runs pytest with the project's settings and its two plugins on `FILES`."""
-    for name in ("pyproject.toml", "tests/tiers.py", "tests/stored/groups.py"):
+    """Runs pytest with the project's settings and its plugin on `FILES`."""
+    for name in ("pyproject.toml", "tests/tiers.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     for name, source in FILES.items():
         (tmp_path / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "tests" / name).write_text(f"import pytest\n{source}")
-    plugins = ["-p", "tests.tiers", "-p", "tests.stored.groups"]
     environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(tmp_path)}
 
     def run(arguments):
-        command = [sys.executable, "-m", "pytest", "--collect-only", *plugins, *shlex.split(arguments)]
+        command = [sys.executable, "-m", "pytest", "--collect-only", "-p", "tests.tiers", *shlex.split(arguments)]
         return subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
 
     return run
@@ -74,8 +72,6 @@ def names(done):
         ("--tier long", {"cases[rare]", "of_a_long_file"}),
         ("--tier ci,long tests/pipelines", {"on_ray", "unmarked", "of_a_long_file"}),
         ("tests/curation", {"of_a_quick_file", "cases[usual]"}),
-        ("--group jobs,extended", {"unmarked", "cases[rare]"}),
-        ("--group ray,datasets,long-jobs", {"on_ray", "new", "of_a_long_file"}),
     ],
 )
 def test_marks_and_folders_choose_the_tests(collect, arguments, expected):
@@ -116,8 +112,3 @@ def test_the_workflow_runs_every_file_once(job, target):
 def test_the_workflow_runs_every_target_of_ci():
     in_script = re.findall(r"^make (?!setup)([\w-]+)", (ROOT / ".ci/run").read_text(), re.M)
     assert {name for name, *_ in workflow_targets("change")} == set(in_script)
-
-
-def test_each_released_group_of_long_tests_is_a_target():
-    (line,) = re.findall(r"^LONG_GROUPS := (.*)", (ROOT / "Makefile").read_text(), re.M)
-    assert set(line.split()) == set(LONG_GROUPS)

@@ -4,7 +4,6 @@
 """
 
 from collections import Counter
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -34,13 +33,9 @@ def _chosen(config: pytest.Config) -> set[str]:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if LONG in _chosen(config):  # which also refuses a wrong name before any worker starts
-        allow_long(config)
-
-
-def allow_long(config: pytest.Config) -> None:
-    """Stops leaving the long tests out by default. Any other `-m` still holds."""
-    if config.option.markexpr == _DEFAULT_MARKS:
+    """Stop leaving the long tests out if they are asked for. Any other `-m` still holds."""
+    chosen = _chosen(config)  # which also refuses a wrong name before any worker starts
+    if LONG in chosen and config.option.markexpr == _DEFAULT_MARKS:
         config.option.markexpr = ""
 
 
@@ -53,12 +48,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if chosen := _chosen(config):
-        keep_only(config, items, lambda item: tier_of(item) in chosen)
-
-
-def keep_only(config: pytest.Config, items: list[pytest.Item], is_wanted: Callable[[pytest.Item], bool]) -> None:
-    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
-    items[:] = filter(is_wanted, items)
+        config.hook.pytest_deselected(items=[item for item in items if tier_of(item) not in chosen])
+        items[:] = [item for item in items if tier_of(item) in chosen]
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:

@@ -8,7 +8,6 @@ import pyarrow as pa
 
 from curation.dataset import attempts
 from workers import watchdog
-from workers.child import main as main
 from workers.wire import Kind, _blocks, messages, size_of
 
 

@@ -10,11 +10,11 @@ from typing import Any
 import pyarrow as pa
 
 from curation import gpu as _gpu
-from curation.dataset.segment import FinishedClip
 from curation.dataset.timings import clock_of
 from curation.decisions.gates import apply_gates
 from curation.decisions.rules import Rule
 from curation.scoring.column import all_fields
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task
 from curation.scoring.prefetch import Prefetch
 from curation.scoring.runner import Runner, in_this_process

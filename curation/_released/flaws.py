@@ -10,11 +10,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotScore
-from curation.scorers.flaws.measures import BLACK_LEVEL as BLACK_LEVEL
-from curation.scorers.flaws.measures import BLACK_SHARE as BLACK_SHARE
-from curation.scorers.flaws.measures import FROZEN_BELOW as FROZEN_BELOW
-from curation.scorers.flaws.measures import NAME as NAME
-from curation.scorers.flaws.measures import as_grey, black_fraction, frozen_fraction, is_black
+from curation.scorers.flaws.measures import (
+    NAME,
+    as_grey,
+    black_fraction,
+    frozen_fraction,
+    is_black,
+)
 
 _SCORES = ("black", "frozen", "picture_area")
 

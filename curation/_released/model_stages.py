@@ -5,13 +5,12 @@ from typing import Any, cast
 
 import numpy as np
 
-from curation.dataset.segment import FinishedClip
 from curation.scorers.base import FrameModel
 from curation.scorers.built_in import SCORERS
 from curation.scorers.captions import caption_flaws
 from curation.scorers.captions.captioners import Captioners
-from curation.scoring.column import NON_FINITE as NON_FINITE
 from curation.scoring.column import Column
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.loaded import Loaded
 from curation.scoring.runner import Runner
 from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, Scorer

@@ -10,7 +10,7 @@ from curation.errors import CannotDecode, CannotScore
 from curation.scorers.motion.coarse_flow import CoarseMotion
 from curation.scorers.motion.scorer import motion_values
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 
 def motion_columns(

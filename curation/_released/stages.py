@@ -11,9 +11,9 @@ from typing import Any, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.dataset.segment import FinishedClip
 from curation.errors import CannotScore
 from curation.scorers.text.finder import answers_by_clip
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.runner import each_on_failure
 
 

@@ -3,8 +3,7 @@
 from collections.abc import Sequence
 
 from curation.errors import CannotScore
-from curation.scorers.text.finder import TextDetector as TextDetector
-from curation.scorers.text.finder import TextFinder
+from curation.scorers.text.finder import TextDetector, TextFinder
 from curation.scorers.text.text_look import TextLook
 from curation.scoring.finished_clip import FinishedClip
 

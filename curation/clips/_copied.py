@@ -18,8 +18,8 @@ from curation.clips.cut import _layouts, cut_clips
 from curation.clips.delivery import HEADER_CODECS, Box, Delivery
 from curation.clips.mux import _filtered
 from curation.video.color import Color
+from curation.video.info import VideoInfo
 from curation.video.planes import stored_planes
-from curation.video.probe import VideoInfo
 
 _MACROBLOCK_PX = 16
 # In other formats, FFmpeg fails with "Internal bug" on some offsets, and which ones depends on its build.

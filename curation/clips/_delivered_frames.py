@@ -14,7 +14,7 @@ from curation.plural import plural
 from curation.video.color import BT601, BT709, Color, is_yuv, to_sdr
 from curation.video.decode import SKIPS, decode
 from curation.video.filter import Filter
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 from curation.video.repeats import find_repeats, frame_changes, frames_to_keep
 
 _TURNS = {0: [], 90: [("transpose", "clock")], 180: [("hflip", ""), ("vflip", "")], 270: [("transpose", "cclock")]}

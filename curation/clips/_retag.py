@@ -5,7 +5,7 @@ The decoders of HEVC, VP9 and AV1 ignore the container's tags. Without this, rea
 
 from curation.clips.mux import _filtered
 from curation.video.color import BT709
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 _FILTERS = {
     "hevc": "hevc_metadata=matrix_coefficients={0}:colour_primaries={2}:transfer_characteristics={3}",

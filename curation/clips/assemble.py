@@ -28,8 +28,8 @@ from curation.clips.mux import Sample, VideoTrack, encoded_track, write_mp4
 from curation.clips.quantizer import Quantizers, coarsest_qp_of
 from curation.clips.sound import Sound
 from curation.video import bitstream
+from curation.video.info import VideoInfo
 from curation.video.packed import relabelled
-from curation.video.probe import VideoInfo
 
 logger = logging.getLogger(__name__)
 

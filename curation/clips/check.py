@@ -8,8 +8,8 @@ import numpy as np
 
 from curation.clips.clip import ClipSpan
 from curation.plural import plural
+from curation.video.info import VideoInfo
 from curation.video.order import OrderCheck, corrected_times
-from curation.video.probe import VideoInfo
 
 
 class _Decoded(NamedTuple):

@@ -26,7 +26,8 @@ from curation.clips.sound import Sound, SoundReader
 from curation.video.crop import Cropper
 from curation.video.decode import can_seek, decode_ranges, open_decoder
 from curation.video.fields import combed_part, is_interlaced
-from curation.video.probe import VideoInfo, open_with_audio, packets_of
+from curation.video.info import VideoInfo
+from curation.video.probe import open_with_audio, packets_of
 from curation.video.telecine import Weaver
 
 _SKIPPING_CODECS = ("h264", "hevc")  # whose decoders may be told by the packet what to leave out

@@ -13,7 +13,8 @@ import numpy as np
 from av.video.stream import VideoStream
 
 from curation.video import bitstream
-from curation.video.probe import VideoInfo, open_again, packets_of
+from curation.video.info import VideoInfo
+from curation.video.probe import open_again, packets_of
 
 # Codecs whose packets mp4 takes, and of these the ones whose packets may follow re-encoded ones.
 COPIED_CODECS = ("h264", "hevc", "vp9", "av1", "mpeg4")

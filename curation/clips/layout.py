@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from curation.clips.clip import ClipSpan
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ import numpy as np
 
 from curation.clips.clip import ClipSpan
 from curation.video.fields import cadence, fields
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 from curation.video.telecine import CYCLE, Field
 
 _FILM_FPS = Fraction(24000, 1001), Fraction(24)

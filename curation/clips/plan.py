@@ -27,7 +27,7 @@ from curation.clips.clip import MODES, ClipSpan, Mode
 from curation.clips.keys import entry_frames
 from curation.clips.layout import copied_end
 from curation.video.fields import cadence
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 if TYPE_CHECKING:  # the detectors behind it are slow to import
     from curation.cuts.cut import Cut

@@ -30,7 +30,8 @@ from curation.errors import CannotDecode
 from curation.video.clip_frames import probed
 from curation.video.color import to_rgb
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo, open_video
+from curation.video.info import VideoInfo
+from curation.video.probe import open_video
 
 # g: loaders seek into clips. With subq=1, ultrafast gives about the bytes and the PSNR of veryfast in less time.
 _X264 = {"qp": "17", "bf": "0", "g": "60", "subq": "1"}

@@ -20,7 +20,7 @@ from curation.fetch.entry import Entry
 from curation.fetch.identity import ID_BYTES
 from curation.plural import plural
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 from curation.video.timecode import in_seconds
 from curation.video.window import Window
 

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from curation.cuts.cut import CutDetector
 
-__all__ = ["DETECTORS", "detector", "detector_version"]
 
 DETECTORS = ("cascade", "paper", "transnetv2", "adaptive", "content", "off")
 _CASCADE_VERSION = 7  # of the code around its networks

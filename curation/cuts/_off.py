@@ -4,7 +4,7 @@ from curation.cuts.cascade.detector import every_frame
 from curation.cuts.cut import Cut, Seen, unseen
 from curation.errors import CannotDecode
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 
 class NoDetector:

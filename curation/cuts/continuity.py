@@ -9,7 +9,7 @@ from curation.cuts.cascade.detector import LearnedDetector
 from curation.cuts.cut import Cut, CutDetector
 from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 
 def continuity(candidates: Sequence[Cut], start_frame: int, end_frame: int) -> float:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from curation.cuts.cut import MIN_CONFIDENCE, Cut
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 _TAIL = 0.15  # of a gradual transition's length: its faint ends escape the detector
 _MIN_TAIL = 2  # frames, or half of a shorter one

@@ -10,7 +10,7 @@ from scenedetect.scene_manager import DEFAULT_MIN_WIDTH, compute_downscale_facto
 from curation.cuts.cut import Cut, Seen, cut_time_s, unseen
 from curation.errors import CannotDecode
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 _KINDS = {"adaptive": AdaptiveDetector, "content": ContentDetector}
 

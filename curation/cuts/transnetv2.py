@@ -16,7 +16,7 @@ from torch.nn import functional as F
 from curation.cuts.cut import Cut, Seen, cut_time_s, unseen
 from curation.errors import CannotDecode
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 from curation.weights import packaged
 from curation.weights import published as _published
 from curation.weights.fetch import fetched

@@ -14,10 +14,8 @@ import pyarrow as pa
 
 from curation.dataset.numbers import Mark, number_of
 from curation.dataset.plain_text import without_controls
-from curation.dataset.schema import SOURCE_TYPE
-from curation.fetch.content_credentials import UNKNOWN, combined_types
-from curation.fetch.entry import Entry as Entry
-from curation.fetch.entry import Span as Span
+from curation.fetch.content_credentials import SOURCE_TYPE, UNKNOWN, combined_types
+from curation.fetch.entry import Entry, Span
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 
 CAPTION = "caption_source"

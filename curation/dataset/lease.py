@@ -18,7 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from curation.dataset import _fence
-from curation.dataset.attempts import Revoked, claimed, with_claims
+from curation.dataset._fence import Revoked
+from curation.dataset.attempts import claimed, with_claims
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
 from curation.stored_records import DamagedRecord, parse_record

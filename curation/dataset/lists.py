@@ -23,7 +23,6 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from python_calamine import CalamineError, load_workbook
 
-from curation.dataset._list_files import SUFFIXES as SUFFIXES
 from curation.dataset._list_files import ListError as ListError
 from curation.dataset._list_files import open_list
 from curation.dataset._list_files import suffix_of as suffix_of

@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset import lists
-from curation.dataset._list_files import open_list
-from curation.dataset.lists import ListError, NoColumn
+from curation.dataset._list_files import ListError, open_list
+from curation.dataset.lists import NoColumn
 from curation.dataset.path_lines import is_path_line
 from curation.fetch.parquet_footer import column_chunks
 

@@ -12,14 +12,12 @@ import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import DISTINCT_FRAMES, SOURCE_BITS
-from curation.fetch.content_credentials import SOURCE_TYPE as SOURCE_TYPE
+from curation.fetch.content_credentials import SOURCE_TYPE
 from curation.scorers.built_in import SCORERS
-from curation.scorers.captions.kinds import CAPTIONS as CAPTIONS
-from curation.scorers.captions.kinds import clip_caption as clip_caption
 from curation.scoring.column import Column, Words, all_fields, is_score, stored_words
 from curation.scoring.column import field as _field
 from curation.scoring.dependencies import columns_of
-from curation.video.scan import Scan as Scan
+from curation.video.scan import Scan
 
 VERSION = 1
 MIN_CLIP = "min_clip_s"

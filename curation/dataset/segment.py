@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
-from curation.scoring.finished_clip import FinishedClip as FinishedClip
+from curation.scoring.finished_clip import FinishedClip
 
 _BLOCK = tarfile.BLOCKSIZE
 _VECTORS = ("embedding", "fingerprint", "copy_signature")

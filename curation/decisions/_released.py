@@ -15,8 +15,9 @@ from curation.dataset import schema
 from curation.dataset.column_reader import ColumnReader, naming_damage
 from curation.decisions._clip_view import _clip_schema, _starts, connect, view_clips
 from curation.decisions.balance import _best_column, _clusters_in, _fitted, _values
-from curation.decisions.by_part import ClipSet, Scores
+from curation.decisions.by_part import Scores
 from curation.decisions.clip_ids import clip_numbers
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import Marked
 from curation.decisions.distributions import _axis, _count_axis, _histogram, score_summaries
 from curation.decisions.part_scores import PartScores

@@ -20,13 +20,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.advice import Advised
-from curation.decisions.by_part import ClipSet, Scores, most_first, reusable, value_counts
+from curation.decisions._clip_view import text
+from curation.decisions.by_part import Scores, most_first, reusable, value_counts
 from curation.decisions.clip_ids import clip_numbers
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.large_integers import rounding_errors
 from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import BALANCE, Balance
-from curation.decisions.score_table import low_column, text
+from curation.decisions.score_table import low_column
 from curation.decisions.videos import run_videos, runs_of
 from curation.moved import former
 from curation.scorers.duplicates import clusters as _clusters

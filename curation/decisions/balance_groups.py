@@ -7,8 +7,9 @@ import numpy as np
 import pyarrow.compute as pc
 
 from curation.decisions.balance import Fitted, _best_column, _clusters_in, _fitted, _values, labels_of
-from curation.decisions.by_part import ClipSet, Scores
+from curation.decisions.by_part import Scores
 from curation.decisions.clip_ids import clip_numbers
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores
 from curation.decisions.sampling_rules import Balance
 

@@ -23,8 +23,7 @@ import pyarrow.compute as pc
 from curation.dataset.column_reader import without_halves
 from curation.dataset.large_columns import reordered
 from curation.dataset.schema import Score, scores_of
-from curation.decisions.clip_set import ClipSet as ClipSet
-from curation.decisions.clip_set import Spaced as Spaced
+from curation.decisions.clip_set import ClipSet, Spaced
 from curation.decisions.columns import CROPPED, DERIVED, MASKED, OTHER, WITHOUT_COLUMN, Column, filterable, precision
 from curation.decisions.part_scores import PartScores
 from curation.decisions.ranks import CountedRanks, select

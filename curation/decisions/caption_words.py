@@ -19,10 +19,12 @@ import pyarrow.parquet as pq
 from curation.dataset import schema
 from curation.dataset.column_reader import naming_damage
 from curation.dataset.footers import checked_chunks
-from curation.decisions.by_part import ClipSet, Scores, lasting, most_first, reusable, stored_rows, value_counts
+from curation.decisions._clip_view import quote
+from curation.decisions.by_part import Scores, lasting, most_first, reusable, stored_rows, value_counts
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
 from curation.decisions.part_scores import PartScores
-from curation.decisions.score_table import quote
+from curation.scorers.captions.kinds import CAPTIONS
 
 READ = 30_000
 _ANY = "any"  # beside the names of the columns
@@ -35,7 +37,7 @@ def _rows(con: duckdb.DuckDBPyConnection, sql: str) -> list[tuple[Any, ...]]:
 
 def caption_columns() -> list[str]:
     """The columns of the schema that hold captions, in its order."""
-    columns = {f"caption_{kind}" for kind in schema.CAPTIONS}
+    columns = {f"caption_{kind}" for kind in CAPTIONS}
     return [name for name in schema.CLIPS.names if name in columns]
 
 

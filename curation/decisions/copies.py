@@ -14,10 +14,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.decisions.by_part import ClipSet, Scores, clips_where, stored_rows
+from curation.decisions.by_part import Scores, clips_where, stored_rows
 from curation.decisions.clip_ids import with_ids
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.copy_merits import CORRECTED, ORDER, advantage, merits_of
-from curation.decisions.copy_merits import is_mute as is_mute
 from curation.decisions.links import chains, links
 from curation.decisions.part_scores import PartScores
 from curation.scorers.duplicates.fingerprint_format import COPY, COPY_MATCH, SAME, SIZE, STILL

@@ -6,7 +6,8 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import ClipSet, Scores
+from curation.decisions.by_part import Scores
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores
 
 Merits = dict[str, np.ndarray]

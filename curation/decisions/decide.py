@@ -26,8 +26,9 @@ from curation.dataset import schema
 from curation.dataset.numbers import EXACT_FLOATS
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
-from curation.decisions.by_part import ClipSet, Scores, Sorted, as_set, lasting, reusable
+from curation.decisions.by_part import Scores, Sorted, as_set, lasting, reusable
 from curation.decisions.clip_ids import ODD, clip_numbers
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import Column, has_integers, precision
 from curation.decisions.copies import was_compared
 from curation.decisions.large_integers import integer_at

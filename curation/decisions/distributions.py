@@ -10,7 +10,8 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset import schema
-from curation.decisions.by_part import ClipSet, Scores, Sorted, Spaced, reusable
+from curation.decisions.by_part import Scores, Sorted, reusable
+from curation.decisions.clip_set import ClipSet, Spaced
 from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN
 from curation.decisions.decide import judge
 from curation.decisions.part_scores import PartScores, score_of

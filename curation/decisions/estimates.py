@@ -6,7 +6,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from curation.decisions.by_part import ClipSet, Scores, reusable
+from curation.decisions.by_part import Scores, reusable
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import Outcome, outcome_of, trims_in
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import LAST_FILTERS, Bound, Reason, first_reasons, held, keeps_of, masks

@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from curation.decisions.by_part import ClipSet, Scores
+from curation.decisions.by_part import Scores
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import Outcome
 from curation.decisions.part_scores import PartScores, score_of
 from curation.decisions.reasons import Reason, columns_read, holders_of_any

@@ -11,7 +11,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.advice import Advised
-from curation.scorers.captions.caption_flaws import BAD_ANSWERS, FLAWS, NONE, flaw
+from curation.scorers.captions.answers.written import FLAWS, NONE
+from curation.scorers.captions.caption_flaws import BAD_ANSWERS, flaw
 from curation.scorers.captions.scorer import ANY_CAPTION
 
 COUNTED_COLUMNS = [f"{column}{ending}" for column in ANY_CAPTION for ending in ("_flaw", "_repair", "_error")]

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from curation.dataset.segment import FinishedClip
 from curation.decisions.matching import breaks
 from curation.decisions.rules import Rule
+from curation.scoring.finished_clip import FinishedClip
 
 
 def apply_gates(clip: FinishedClip, gates: Sequence[Rule]) -> None:

@@ -12,7 +12,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.numbers import is_large_integer
-from curation.decisions.by_part import ClipSet, Scores, clips_where
+from curation.decisions.by_part import Scores, clips_where
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import has_integers
 from curation.decisions.part_scores import PartScores
 

@@ -3,8 +3,9 @@
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import ClipSet, Scores, stored_rows
+from curation.decisions.by_part import Scores, stored_rows
 from curation.decisions.clip_ids import places_of_ids
+from curation.decisions.clip_set import ClipSet
 
 
 def links(scores: Scores, naming: ClipSet, column: str) -> np.ndarray:

@@ -9,7 +9,8 @@ import duckdb
 import pyarrow as pa
 
 from curation.dataset import schema
-from curation.decisions.by_part import Scores, Spaced, most_first, reusable, tallies
+from curation.decisions.by_part import Scores, most_first, reusable, tallies
+from curation.decisions.clip_set import Spaced
 from curation.decisions.part_scores import PartScores
 
 FLOW = ("flow_dx", "flow_dy", "flow_divergence", "flow_curl", "flow_residual")

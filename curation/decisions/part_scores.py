@@ -15,8 +15,7 @@ from curation.dataset.large_columns import by_piece
 from curation.dataset.schema import Score
 from curation.decisions.clip_set import Spaced
 from curation.decisions.columns import OTHER, WITHOUT_COLUMN, Column, filterable, precision
-from curation.decisions.results import Cache as Cache
-from curation.decisions.results import Results
+from curation.decisions.results import Cache, Results
 from curation.decisions.score_columns import (
     Columns,
     Provenance,

@@ -24,8 +24,9 @@ from curation.dataset.schema import BY_HAND, FOUND, Score
 from curation.dataset.segment import PRUNED
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
-from curation.decisions.by_part import ClipSet, Scores, as_set, at_places, clips_where
+from curation.decisions.by_part import Scores, as_set, at_places, clips_where
 from curation.decisions.clip_ids import with_ids
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import OTHER, UNCROPPED, WITHOUT_COLUMN, Column, precision
 from curation.decisions.copies import Contest, contest_of, worse_copies
 from curation.decisions.large_integers import clips_beyond, needs_integers

@@ -23,17 +23,12 @@ from collections.abc import Sequence
 import pyarrow as pa
 
 from curation.dataset import schema
-from curation.dataset.column_reader import SchemaError as SchemaError
-from curation.dataset.column_reader import check_version as check_version
 from curation.decisions._clip_view import connect as connect
 from curation.decisions._clip_view import quote as quote
 from curation.decisions._clip_view import text as text
 from curation.decisions._clip_view import view_clips as view_clips
-from curation.decisions.by_part import Measured as Measured
 from curation.decisions.by_part import Scores
-from curation.decisions.by_part import frequent_values as frequent_values
 from curation.decisions.rules import Frames
-from curation.decisions.score_columns import nullable as nullable
 from curation.moved import former
 
 __getattr__ = former(__name__, "curation.decisions._released")

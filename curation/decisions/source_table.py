@@ -8,12 +8,8 @@ import duckdb
 import pyarrow as pa
 
 from curation.dataset import schema
-from curation.decisions.score_table import (
-    SchemaError,
-    check_version,
-    quote,
-    text,
-)
+from curation.dataset.column_reader import SchemaError, check_version
+from curation.decisions._clip_view import quote, text
 
 LOSSES = {
     "lost_transition_s": "in gradual transitions",

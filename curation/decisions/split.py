@@ -11,7 +11,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.decisions.by_part import ClipSet, Scores, clips_where
+from curation.decisions.by_part import Scores, clips_where
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.copies import without_takes
 from curation.decisions.links import chains, links
 from curation.decisions.part_scores import PartScores

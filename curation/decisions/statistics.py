@@ -19,17 +19,17 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset import schema
-from curation.decisions.by_part import ClipSet, Scores, clips_where, most_first, stored_rows, tallies
+from curation.decisions.by_part import Scores, clips_where, most_first, stored_rows, tallies
 from curation.decisions.caption_words import caption_flaws, caption_origins, caption_statistics
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import Outcome, judge, trims_of
 from curation.decisions.distributions import correlations, described_scores, score_summaries
 from curation.decisions.other_columns import other_columns
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit
 from curation.decisions.source_table import COSTS, LOSSES
-from curation.decisions.source_table import open_sources as open_sources
 from curation.decisions.videos import PER_VIDEO, clips_of_sources, counted_runs
-from curation.fetch.content_credentials import NO_MANIFEST
+from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
 from curation.moved import former
 
 __getattr__ = former(__name__, "curation.decisions._released")
@@ -68,7 +68,7 @@ def statistics(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
 
 def _source_types(scores: Scores) -> dict[str, int]:
     """Count the clips, kept or not, by what their video's C2PA manifest declares."""
-    (counts,) = tallies(scores, [schema.SOURCE_TYPE]).values()
+    (counts,) = tallies(scores, [SOURCE_TYPE]).values()
     del counts[NO_MANIFEST]
     return most_first(counts)
 

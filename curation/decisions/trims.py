@@ -5,7 +5,8 @@ from typing import Any
 
 import numpy as np
 
-from curation.decisions.by_part import ClipSet, Scores, as_set, lasting
+from curation.decisions.by_part import Scores, as_set, lasting
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores
 
 

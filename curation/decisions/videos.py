@@ -9,7 +9,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
-from curation.decisions.by_part import ClipSet, Scores, select_clips
+from curation.decisions.by_part import Scores, select_clips
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores
 from curation.decisions.trims import delivered_us
 

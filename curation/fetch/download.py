@@ -15,8 +15,7 @@ from fsspec.implementations.http import HTTPFileSystem
 
 from curation.fetch.failures import BadAnswer, Gone, Private
 from curation.fetch.opt_out import OnHeaders
-from curation.fetch.pace import Pace, Paused, asks_to_slow_down
-from curation.fetch.pace import retry_after as retry_after
+from curation.fetch.pace import Pace, Paused, asks_to_slow_down, retry_after
 from curation.plural import plural
 
 TRIES = 5

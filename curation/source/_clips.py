@@ -9,27 +9,28 @@ from typing import Any
 import cv2
 import numpy as np
 
-from curation.clips import ClipFailure, ClipSpan, EncodedClip, Mode, cut_clips
 from curation.clips.clean_range import clean_range
-from curation.clips.clip import Stretch
+from curation.clips.clip import ClipFailure, ClipSpan, EncodedClip, Mode, Stretch
+from curation.clips.cut import cut_clips
 from curation.clips.delivery import DISTINCT_FRAMES, MAX_LOSS, plan_delivery
 from curation.clips.remaining import StoredClip
 from curation.clips.spans import Spans, disjoint
 from curation.clips.validate import failure_of
 from curation.cuts.cut import Cut
 from curation.cuts.ranges import Range
-from curation.dataset.entries import Entry
-from curation.dataset.schema import CONTENT_ID, SOURCE_TYPE
-from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.schema import CONTENT_ID
+from curation.dataset.segment import Segment
 from curation.dataset.steps import Steps
 from curation.decisions.gates import apply_gates
 from curation.errors import CannotDecode
-from curation.fetch.content_credentials import combined_types
+from curation.fetch.content_credentials import SOURCE_TYPE, combined_types
+from curation.fetch.entry import Entry
 from curation.scorers.built_in import with_first_versions
 from curation.scorers.frames import ClipFrames
 from curation.scorers.overlays.aligned_edge import aligned_columns
 from curation.scorers.overlays.overlays import SourceLayout
 from curation.scoring.cropping import cropped_frames
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task, only
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import SOURCE, Context, LumaFrames
@@ -46,8 +47,8 @@ from curation.source.position import note_position
 from curation.video.clip_frames import sample_part
 from curation.video.fields import cadence
 from curation.video.frames import FilmFrames, jpeg
+from curation.video.info import VideoInfo
 from curation.video.luma import KEPT_UP_TO_S, ClipLuma, SourceLuma, collecting
-from curation.video.probe import VideoInfo
 from curation.video.repeats import frame_changes, frames_to_keep
 
 _SMALL_CACHE_BYTES = 224 << 20  # the 2 fps frames of a quarter of an hour, also of wide video

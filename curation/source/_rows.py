@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from curation.clips import ClipFailure, EncodedClip, Mode
+from curation.clips.clip import ClipFailure, EncodedClip, Mode
 from curation.clips.delivery import SOURCE_BITS
 from curation.clips.plan import Plan
 from curation.clips.quantizer import bits_per_pixel
@@ -17,7 +17,7 @@ from curation.fetch.identity import clip_id, source_id
 from curation.plural import plural
 from curation.video.color import Color
 from curation.video.fields import JUDGE
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 
 class _Clock:

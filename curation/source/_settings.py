@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import cast
 
-from curation.clips import Mode
+from curation.clips.clip import Mode
 from curation.cuts.ranges import RANGE_FRAMES
 from curation.decisions.rules import Rule
 from curation.scorers.built_in import with_first_versions

@@ -23,13 +23,13 @@ from curation.cuts.cut import Cut, CutDetector
 from curation.cuts.margins import cuts_for_job
 from curation.cuts.paper.detector import cuts_per_pass
 from curation.cuts.ranges import Frames, split, tapered
-from curation.dataset.entries import Entry
 from curation.dataset.schema import CONTENT_ID, MIN_CLIP
 from curation.dataset.segment import ADDED_INDEX, Segment, segment_name
 from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.dataset.timings import add_timings
 from curation.errors import CannotDecode
 from curation.fetch.content_credentials import read_declarations
+from curation.fetch.entry import Entry
 from curation.plural import plural
 from curation.scorers.speech.source import SourceSpeech
 from curation.source._clips import _ClipMaker, _Source
@@ -38,7 +38,8 @@ from curation.source._settings import MOTION_FPS, SourceSettings
 from curation.source._shots import _Detection, _Shots
 from curation.version import __version__
 from curation.video.combing import with_combed
-from curation.video.probe import VideoInfo, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from curation.video.remarks import remark
 from curation.weights.registry import load
 

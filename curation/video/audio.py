@@ -12,8 +12,9 @@ from av.stream import Discard
 from numpy.typing import NDArray
 
 from curation.errors import NO_AUDIO, CannotDecode
+from curation.video.info import VideoInfo
 from curation.video.mixing import to_mono
-from curation.video.probe import VideoInfo, open_with_audio, packets_of
+from curation.video.probe import open_with_audio, packets_of
 
 _BLOCK_S = 30.0
 _DRIFT_S = 0.1  # further from its timestamps, audio has a gap; those of Vorbis are off by up to 50 ms anyway

@@ -16,8 +16,9 @@ from numpy.typing import NDArray
 from curation.errors import CannotDecode
 from curation.scratch import writing_scratch
 from curation.video.frames import FilmFrames
+from curation.video.info import VideoInfo
 from curation.video.luma import ClipLuma, collecting
-from curation.video.probe import VideoInfo, probe
+from curation.video.probe import probe
 
 
 @contextmanager

@@ -21,7 +21,8 @@ from curation.errors import CannotDecode
 from curation.video._format import DECODER_LIMIT
 from curation.video.color import interpreted
 from curation.video.crop import Cropper
-from curation.video.probe import VideoInfo, open_again, packets_of
+from curation.video.info import VideoInfo
+from curation.video.probe import open_again, packets_of
 from curation.video.vp9 import without_loop_filter
 
 Skip = Literal["nothing", "nonref", "bidir", "nonkey"]

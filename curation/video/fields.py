@@ -17,7 +17,7 @@ from av.video.frame import VideoFrame
 
 from curation.video.decode import decode
 from curation.video.filter import Filter
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 from curation.video.telecine import FIELDS, Cadence, Field, FieldChanges
 
 JUDGE = "idet"

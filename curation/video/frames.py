@@ -13,8 +13,8 @@ from av.video.frame import VideoFrame
 from curation.video.color import Color, to_rgb
 from curation.video.decode import SKIPS, LoopFilter, Skip, decode
 from curation.video.fields import cadence, fields
+from curation.video.info import VideoInfo
 from curation.video.planes import eight_bits, shrunk, stored_planes
-from curation.video.probe import VideoInfo
 from curation.video.telecine import Weaver
 
 PREVIEW_FPS = 1.0

@@ -28,14 +28,11 @@ from curation.video._field_pairs import may_have_fields, with_paired_fields
 from curation.video._format import Format, FormatChanges, check_supported, first_frame, with_extradata
 from curation.video._keyframes import Keyframes
 from curation.video._lost_frames import after_losses
-from curation.video._opening import film_streams as film_streams
 from curation.video._opening import open_video as open_video
 from curation.video.color import Color
 from curation.video.crop import usable_crop, with_left_margin
 from curation.video.frame_rate import FrameTimes, find_rate
-from curation.video.info import AudioInfo as AudioInfo
-from curation.video.info import Note, _in_format
-from curation.video.info import VideoInfo as VideoInfo
+from curation.video.info import Note, VideoInfo, _in_format
 from curation.video.not_flat import projection_of_tags, refuse_dolby_vision
 from curation.video.order import OrderCheck, corrected_times, retimed
 from curation.video.packed import unpacked

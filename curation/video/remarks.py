@@ -7,8 +7,10 @@ import av
 from av.video.stream import VideoStream
 
 from curation.errors import CannotDecode
+from curation.video._opening import film_streams
+from curation.video.info import VideoInfo
 from curation.video.not_flat import refuse_projection
-from curation.video.probe import VideoInfo, film_streams, open_again, packets_of
+from curation.video.probe import open_again, packets_of
 from curation.video.stereo import refuse_stereo
 
 _SUFFIXES = {

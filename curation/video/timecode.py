@@ -5,8 +5,8 @@ from contextlib import suppress
 
 from curation.errors import CannotDecode
 from curation.fetch.entry import Entry, Span, Time, frame_at, is_timecode
+from curation.video._opening import open_video
 from curation.video.info import VideoInfo
-from curation.video.probe import open_video
 
 
 def in_seconds(info: VideoInfo, entries: Sequence[Entry]) -> list[tuple[float, float | None] | None]:

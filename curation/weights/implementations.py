@@ -20,8 +20,8 @@ from curation.weights._implementation import (
     MODEL_FILES,
     OPENAI_CLIP_FILES,
     SMALL_FILES,
+    Implementation,
 )
-from curation.weights._implementation import Implementation as Implementation
 from curation.weights._implementation import Weights as Weights
 from curation.weights.remote import HubWeights, UrlWeights
 

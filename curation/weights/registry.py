@@ -19,15 +19,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from curation.weights.implementations import (
-    FORMERLY,
-    IMPLEMENTATIONS,
-    PROFILES,
-    ROLES,
-    SUCCESSORS,
-    Implementation,
-    Weights,
-)
+from curation.weights._implementation import Implementation, Weights
+from curation.weights.implementations import FORMERLY, IMPLEMENTATIONS, PROFILES, ROLES, SUCCESSORS
 from curation.weights.packaged import PackagedWeights, WeightsUnavailable
 from curation.weights.remote import HubWeights, LocalWeights, is_hub_name
 

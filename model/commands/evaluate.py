@@ -275,8 +275,7 @@ def _shape(frames: np.ndarray) -> str:
 def _explained() -> Iterator[None]:
     """What a person can mend is one line."""
     from model.data.shards import DataError
-    from model.network.checkpoints import CheckpointError
-    from model.tasks.description import ModelDirectoryError
+    from model.errors import CheckpointError, ModelDirectoryError
     from model.tasks.lora_files import LoraError
 
     try:

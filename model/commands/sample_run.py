@@ -13,14 +13,15 @@ import torch
 from torch import Tensor
 
 from curation.plural import plural
-from model._device import default_device
+from model._device import available_memory, default_device
 from model.commands.sample_options import DTYPES, SharedOptions
 from model.data.selection import MOSTLY_KEPT
+from model.errors import SamplingError
 from model.families.wan.directory import is_wan
-from model.network.activation_memory import available_memory, sampling_at_least
+from model.network.activation_memory import sampling_at_least
 from model.tasks.camera_lora import LoraAdapters
 from model.tasks.preview import StepSheet
-from model.tasks.sampling import Progress, SamplingError, SamplingOptions
+from model.tasks.sampling import Progress, SamplingOptions
 from model.tasks.video_model import VideoModel
 from model.video_io import GIF_FPS, check_writable, contact_sheet, format_of, read_image, write_image, write_video
 

@@ -59,7 +59,7 @@ def judge_command(config: str, output: Path, repeats: int, seed: int) -> None:
     """
     from model._device import default_device
     from model.tasks.video_model import VideoModel
-    from model.training.export import MODEL
+    from model.training.checkpoints.results import MODEL
     from model.training.run import stage_folder
     from model.training.run_file.config_file import load_config
     from model.world.judge import judge

@@ -10,7 +10,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from model._autoencoder import Autoencoder as Autoencoder
+from model._autoencoder import Autoencoder
 from model.conditioning._temporal_decoder import decode_clip
 
 

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 import numpy as np
 
+from curation.dataset.shard_summary import CAPTION_COLUMNS
 from curation.plural import plural
-from model.data.shards import CAPTION_COLUMNS
 from model.data.table import SampleTable
 
 

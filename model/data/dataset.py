@@ -16,6 +16,7 @@ import numpy as np
 from torch.utils.data import Dataset
 
 from curation.clips.mask import MASK, Mask, parse_mask
+from curation.dataset.shard_summary import CAPTION_COLUMNS
 from curation.dataset.trigger_word import with_trigger
 from model.data.buckets import Bucket
 from model.data.decode import CannotRead, read_clip, read_image
@@ -23,7 +24,7 @@ from model.data.latents import read_latents
 from model.data.order import Batch, BatchPlan
 from model.data.randomness import Purpose, Streams
 from model.data.sample import TrainingSample
-from model.data.shards import CAPTION_COLUMNS, MEDIA, SampleError, member_of, plain_caption
+from model.data.shards import MEDIA, SampleError, member_of, plain_caption
 from model.data.table import SampleTable
 
 MAX_REPLACEMENTS = 8

@@ -36,7 +36,6 @@ from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import CONTENT_ID
-from curation.dataset.shard_summary import CAPTION_COLUMNS as CAPTION_COLUMNS
 from curation.dataset.shard_summary import FACTS, facts_of_export, roles
 from curation.dataset.storage import DESKTOP_FILES
 from curation.fetch.braces import expand_braces

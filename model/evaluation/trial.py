@@ -26,7 +26,7 @@ import torch
 
 from curation.machine import cpu_count
 from curation.stored_records import parse_record
-from model._device import default_device
+from model._device import available_memory, default_device
 from model.data.loader import load_batches
 from model.data.sample import TrainingSample
 from model.data.selection import select
@@ -39,7 +39,6 @@ from model.evaluation.likeness import psnr
 from model.evaluation.videos import find_videos, first_frames
 from model.families.svd.sampling import sample_like
 from model.families.svd.starting_point import starting_point
-from model.network.activation_memory import available_memory
 from model.tasks.sampling import SamplingOptions
 from model.tasks.video_model import VideoModel
 from model.training.launch.ranks import process_group

@@ -15,7 +15,6 @@ from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 
 from curation.weights.unfilled import Unfilled
-from model._device import available_memory as available_memory
 
 from .unet import VideoUNet
 from .unet_config import UNetConfig

@@ -16,22 +16,12 @@ import torch
 from torch import Tensor, nn
 
 from curation.weights.unfilled import Unfilled
+from model.errors import CheckpointError
+from model.network.weight_files import compare_keys, compare_shapes, fit, read_weights, write_weights
 
 from .key_layouts import SGM_PREFIX, sd21_keys, sgm_keys
 from .unet import VideoUNet
 from .unet_config import ATTENTION_DOWN, ATTENTION_UP, PLAIN_DOWN, PLAIN_UP, UNetConfig
-from .weight_files import CheckpointError, compare_keys, compare_shapes, fit, read_weights, write_weights
-
-__all__ = [
-    "CheckpointError",
-    "load_sd21_into",
-    "load_sgm",
-    "load_unet",
-    "read_weights",
-    "save_sgm",
-    "save_unet",
-    "unet_from_sgm",
-]
 
 CONFIG_FILE = "config.json"
 WEIGHTS_FILE = "diffusion_pytorch_model.safetensors"

@@ -19,10 +19,8 @@ from torch.utils.checkpoint import checkpoint
 from . import onednn
 from .attention import VideoTransformer
 from .embedding import EmbeddingMLP, sinusoid
-from .resnet import GROUPS, Downsample, Upsample, VideoResBlock, channels_last, silu
+from .resnet import Downsample, Upsample, VideoResBlock, channels_last, silu
 from .unet_config import ATTENTION_DOWN, ATTENTION_UP, UNetConfig
-
-__all__ = ["GROUPS", "UNetConfig", "VideoUNet"]
 
 _MOST_SHAPES = 64  # that a compiled block sees: more than all aspect-ratio buckets, as clips and as images
 

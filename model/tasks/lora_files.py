@@ -23,10 +23,11 @@ from safetensors import SafetensorError
 from torch import Tensor
 
 from curation.weights.unfilled import Unfilled
+from model.errors import CheckpointError
 from model.network.key_layouts import sgm_keys
 from model.network.unet import VideoUNet
 from model.network.unet_config import UNetConfig
-from model.network.weight_files import CheckpointError, read_metadata, read_weights, write_weights
+from model.network.weight_files import read_metadata, read_weights, write_weights
 
 CONFIG_FILE = "adapter_config.json"
 WEIGHTS_FILE = "adapter_model.safetensors"

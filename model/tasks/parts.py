@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 from torch import nn
 
+from model._autoencoder import Autoencoder
 from model.conditioning.image import ImageEncoder
-from model.conditioning.latents import Autoencoder
 from model.conditioning.text import TextEncoder
 from model.diffusion.preconditioning import LearnedInputScale
 from model.network.unet import VideoUNet

@@ -36,11 +36,12 @@ from model.conditioning.sgm_names import (
     open_clip_vision_state,
     transformers_vision_state,
 )
+from model.errors import CheckpointError, ModelDirectoryError
 from model.network.checkpoints import unet_from_sgm
 from model.network.key_layouts import SGM_PREFIX, sgm_keys
 from model.network.unet_config import UNetConfig
-from model.network.weight_files import CheckpointError, compare_keys, fit, read_metadata, read_weights, write_weights
-from model.tasks.description import ModelDescription, ModelDirectoryError, published_image_to_video
+from model.network.weight_files import compare_keys, fit, read_metadata, read_weights, write_weights
+from model.tasks.description import ModelDescription, published_image_to_video
 from model.tasks.parts import ModelParts
 
 __getattr__ = former(__name__, "model.tasks.load_save")

@@ -9,7 +9,7 @@ from torch import Tensor
 from model.conditioning.conditioning import Conditioning
 from model.conditioning.latents import decode_video
 from model.diffusion.preconditioning import Denoiser, network_dtype
-from model.tasks.description import ModelDirectoryError
+from model.errors import ModelDirectoryError
 from model.tasks.model_directory import read_directory, write_directory
 from model.tasks.parts import ModelParts
 from model.tasks.sampling import Progress, SamplingOptions, explain_out_of_memory, placed, sample_latents

@@ -8,9 +8,9 @@ import zlib
 
 import torch.distributed as dist
 
+from model.training._groups import Ranks
 from model.training._output import output_folder
 from model.training.family import Family
-from model.training.launch.ranks import Ranks
 from model.training.run_file.config import StageConfig, TrainConfig
 from model.training.stage_data.caption_cache import CaptionCache, ClipText
 from model.training.stage_data.samples import StageData

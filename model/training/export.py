@@ -21,8 +21,6 @@ from model.training._first_rank import on_first_rank
 from model.training._output import Folder, file_sizes, remove_empty_folders, remove_files
 from model.training.checkpoints.manifest import CheckpointProblem, Manifest, PassingCheckpointProblem, parse_manifest
 from model.training.checkpoints.publish import publish, scratch_for
-from model.training.checkpoints.results import LORA as LORA
-from model.training.checkpoints.results import MODEL as MODEL
 from model.training.checkpoints.results import kind_of, record_result
 from model.training.model_card import model_card
 from model.training.stage import StageTrainer

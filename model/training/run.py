@@ -25,23 +25,27 @@ from model.data.origins import note_in_datasets, removed_clips
 from model.data.shards import DataError
 from model.training._adapters import starting_lora
 from model.training._captions import encode_captions
-from model.training._checks import check_resumable, settings_like
-from model.training._checks import check_trainable as check_trainable
-from model.training._checks import checked_data as checked_data
-from model.training._checks import checked_layout as checked_layout
+from model.training._checks import (
+    check_resumable,
+    check_trainable,
+    checked_data,
+    checked_layout,
+    settings_like,
+)
 from model.training._checks import memory_of as memory_of
 from model.training._checks import stage_folder as stage_folder
-from model.training._checks import too_large as too_large
 from model.training._first_rank import on_first_rank
+from model.training._groups import Ranks
 from model.training._output import Folder, is_there, output_folder, read_file, remove_files, write_file
-from model.training.checkpoints.results import UNFINISHED, is_finished, keep_model, load_result
-from model.training.export import LORA, MODEL, SavedSteps, export_stage
+from model.training.checkpoints.results import LORA, MODEL, UNFINISHED, is_finished, keep_model, load_result
+from model.training.export import SavedSteps, export_stage
 from model.training.family import Family, family_class, starting_point
 from model.training.launch.attempt import Attempt, launch_id
 from model.training.launch.compiler_faults import why_not_compile
 from model.training.launch.failures import ValidationFailed
 from model.training.launch.history import Position
-from model.training.launch.ranks import Ranks, process_group
+from model.training.launch.lockstep import ClipsRemoved
+from model.training.launch.ranks import process_group
 from model.training.launch.rehearsal import rehearse
 from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.launch.torchrun import warn_of_defaults
@@ -51,7 +55,7 @@ from model.training.reports.metrics import peak_tflops
 from model.training.reports.weights_and_biases import check_wandb
 from model.training.run_file.config import StageConfig, TrainConfig, compute_of
 from model.training.run_file.config_file import ConfigError, check_ranks, render
-from model.training.stage import ClipsRemoved, StageTrainer
+from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.stage_data.stage_shards import forget_clips

@@ -22,15 +22,10 @@ from model.data.order import micro_batches
 from model.data.sample import TrainingSample
 from model.training._adapters import add_adapters, shrink_frozen
 from model.training._first_rank import on_first_rank
+from model.training._groups import Ranks
 from model.training._output import Folder
-from model.training.checkpoints.checkpoint import (
-    Checkpointer,
-    CheckpointProblem,
-    Manifest,
-    compare_settings,
-    losses_by_step,
-)
-from model.training.checkpoints.manifest import TIMED
+from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.manifest import TIMED, CheckpointProblem, Manifest, compare_settings, losses_by_step
 from model.training.checkpoints.model_files import WEIGHTS
 from model.training.checkpoints.results import origin_settings
 from model.training.checkpoints.schedule import SaveSchedule
@@ -39,7 +34,6 @@ from model.training.launch.attempt import Attempt
 from model.training.launch.compiler_faults import naming_compiler_failures
 from model.training.launch.failures import Interrupted, NonFiniteLoss, TooManyBadUpdates, ValidationFailed, is_permanent
 from model.training.launch.lockstep import ClipsRemoved, Lockstep, StepAbandoned, StepResult
-from model.training.launch.ranks import Ranks
 from model.training.reports.feeding import DataWait
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import SigmaBuckets, peak_memory, peak_tflops

@@ -11,7 +11,7 @@ from curation.weights.registry import Choice
 from pipelines._released.stages import _Messages, _messages, _on_clips
 from pipelines.job.execution.on_ray import RayExecutor
 from pipelines.job.execution.work import on_sources
-from pipelines.job.preflight import Pool, Pools
+from pipelines.job.resources.demands import Pool, Pools
 from pipelines.spec import Spec
 
 

@@ -3,9 +3,6 @@
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from pipelines.api.whole_job import curate as curate
-from pipelines.api.whole_job import run_models as run_models
-from pipelines.api.whole_job import score as score
 from pipelines.catalog.dataset import Dataset
 from pipelines.job import closing
 from pipelines.job.second_pass import lacking_custom_scores, lacking_deferred_scores

@@ -7,14 +7,13 @@ import numpy as np
 import pyarrow as pa
 
 from curation.decisions._released import ScoreTable
-from curation.decisions.by_part import ClipSet
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import Marked
 from curation.decisions.reasons import Bound
 from curation.decisions.videos import clips_of_sources
 from pipelines.catalog.queries.clip_list import ClipList
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import CAPTION, Edits
-from pipelines.catalog.words.filters import ANY_OF as ANY_OF
 from pipelines.choices.review.doubt import Doubts, Evidence, doubts_in
 from pipelines.search.find import Found, Question
 from pipelines.selection.by_verdict import named_reasons

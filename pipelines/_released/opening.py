@@ -13,7 +13,7 @@ from curation.decisions.rules import parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.catalog.queries.cache import Catalog
-from pipelines.catalog.queries.snapshot import ClipTable as ClipTable
+from pipelines.catalog.queries.local_tables import ClipTable
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.transaction import open_for_reading, transaction
 from pipelines.choices.sets import save_set

@@ -21,8 +21,6 @@ from pipelines.job.resources.demands import (
     with_footprints,
     with_pools,
 )
-from pipelines.job.resources.nodes import MOST_CPUS as MOST_CPUS
-from pipelines.job.resources.nodes import MOST_GPUS as MOST_GPUS
 from pipelines.job.resources.nodes import Node, largest, nodes_of
 from pipelines.job.resources.share import Share
 from pipelines.spec import Spec

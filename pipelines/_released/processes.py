@@ -12,7 +12,7 @@ from pipelines.inputs.survey import Survey
 from pipelines.job.execution.local import LocalExecutor
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import Work, local_suffices
-from pipelines.job.preflight import Pools
+from pipelines.job.resources.demands import Pools
 from pipelines.spec import Spec
 
 Stages = Sequence[tuple[type, tuple[Any, ...]]]

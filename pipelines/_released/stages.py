@@ -12,7 +12,7 @@ from pipelines.errors import JobFailed, Refused
 from pipelines.job.execution.executor import Executor, stream
 from pipelines.job.execution.work import on_clips, on_sources
 from pipelines.job.execution.workplace import Work
-from pipelines.job.preflight import Pool, Pools
+from pipelines.job.resources.demands import Pool, Pools
 from pipelines.spec import Spec
 from workers.source import overdue_row
 from workers.stored import ScoreWriterActor

@@ -4,8 +4,8 @@ import threading
 
 from nicegui import ui
 
-from curation.dataset.schema import CAPTIONS
-from curation.decisions.score_table import SchemaError
+from curation.dataset.column_reader import SchemaError
+from curation.scorers.captions.kinds import CAPTIONS
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.export_dialog import Cancelled

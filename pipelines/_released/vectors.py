@@ -11,10 +11,9 @@ from curation.dataset.storage import Storage
 from curation.decisions._released import ScoreTable
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.duplicates.groups import clip_vectors
-from pipelines._released.opening import ClipTable
+from pipelines.catalog.queries.local_tables import ClipTable
 from pipelines.search.embedding_file import Batch
 from pipelines.search.pieces import InFile, Piece, pieces_of
-from pipelines.search.user_cache import delete_cached as delete_cached
 from pipelines.search.vectors import Vectors, Wanted, as_scores
 
 Clips = ClipTable | ScoreTable

@@ -19,7 +19,6 @@ from pipelines.catalog.transaction import open_for_reading
 from pipelines.export.shards.write import export
 from pipelines.search.examples import answers
 from pipelines.selection import clips as catalog
-from pipelines.selection.clip import Clip as Clip
 
 if TYPE_CHECKING:
     import pandas as pd

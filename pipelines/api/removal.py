@@ -4,7 +4,7 @@ import os
 import warnings
 from collections.abc import Iterable
 
-from pipelines.changes.removal.plan import Deletion as Deletion
+from pipelines.changes.removal.plan import Deletion
 from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos
 

@@ -4,6 +4,7 @@ from collections.abc import Collection, Sequence
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.choices import front as choices
+from pipelines.choices.corrections import update_decisions
 from pipelines.errors import Refused
 from pipelines.job import closing
 from pipelines.job.curate import Steps, run_job
@@ -62,7 +63,7 @@ def score(
     """Measure the scores that a dataset's clips lack. `run_scoring` has the arguments and the errors."""
     return run_scoring(
         spec,
-        choices.update_decisions,
+        update_decisions,
         AFTER_LAST_SCORE,
         address,
         show,

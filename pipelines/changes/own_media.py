@@ -11,12 +11,13 @@ from typing import Any
 import pyarrow as pa
 
 from curation.dataset.media import is_in_part, missing
-from curation.dataset.segment import FinishedClip, media_file
+from curation.dataset.segment import media_file
+from curation.scoring.finished_clip import FinishedClip
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.change import Change, Complete, FileContents, unchanged
 from pipelines.catalog.tables.media import BLOCK, checked_member
 from pipelines.errors import Refused
-from pipelines.job.output import check_space
+from pipelines.job.space import check_space
 from pipelines.store.small_sources import LOCATION_COLUMNS, pack_name, with_new_locations
 from workers.tasks import each
 

@@ -8,13 +8,10 @@ from curation.dataset.video_identity import video_id
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.transaction import transaction
 from pipelines.choices.by_clip import videos_with_choices
-from pipelines.choices.clip_changes import finish_change as finish_change
 from pipelines.choices.clip_changes import hold
-from pipelines.choices.corrections import update_decisions as update_decisions
 from pipelines.choices.footage.former_clips import remember_clips
 from pipelines.choices.footage.layouts import joined_columns
 from pipelines.choices.footage.record import File
-from pipelines.choices.joined_columns import follow_footage as follow_footage
 from pipelines.choices.review.marks import apply_certain_marks
 from pipelines.job.steps import Job
 

@@ -5,11 +5,10 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from curation.dataset.schema import clip_caption
 from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rules
-from curation.scorers.captions.kinds import EDITED
+from curation.scorers.captions.kinds import EDITED, clip_caption
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import (
     bounds_of,

@@ -9,15 +9,17 @@ import click
 import numpy as np
 
 from curation.clips import clean_range
-from curation.dataset.schema import CAPTIONS, clip_caption, scores_of
+from curation.dataset.schema import scores_of
 from curation.decisions.by_part import Scores, as_set
 from curation.decisions.reasons import Bound, choices, crop_limit, reasons, why
 from curation.decisions.trims import delivered_s
 from curation.fetch.member import file_name
+from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scorers.transcript.words import clip_transcript
 from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision
+from pipelines.catalog.queries.clip_list import places_of
 from pipelines.catalog.rows.journal import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
 from pipelines.catalog.words.display import delivered_time
 from pipelines.catalog.words.formatting import clock, score
@@ -31,6 +33,7 @@ from pipelines.commands.find import _MIN_PROBABILITY, _MIN_SIMILARITY
 from pipelines.search.find import finder_of, read_columns
 from pipelines.selection import listing
 from pipelines.selection.clips import Clips, open_clips
+from pipelines.selection.conditions import MANUAL
 from pipelines.selection.steps import Where
 
 _SHOWN = ("clip_id", "source_uri", "start_s", "duration_s")
@@ -115,7 +118,7 @@ def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: 
     chosen = _select(dataset, **query)
     scores, clips, sort = chosen.scores, chosen.found.clips, query["sort"].removeprefix("-")
     if list_columns:
-        click.echo("\n".join([*listing.MANUAL, *(each.name for each in scores.filterable)]))
+        click.echo("\n".join([*MANUAL, *(each.name for each in scores.filterable)]))
         return
     shown, manual, tests = clips.page(0, most or len(clips)), choices(chosen.bounds), reasons(scores, chosen.bounds)
     known = scores_of(scores.clip_schema)
@@ -188,7 +191,7 @@ def _on_selection(name: str, *arguments: str) -> Callable[[Callable[..., None]],
             with changing(Dataset(dataset)):
                 chosen = _select(dataset, decision, **cutoffs, **query)
                 if clip_ids:
-                    named = as_set(chosen.scores, listing.places_of(chosen.scores, clip_ids))
+                    named = as_set(chosen.scores, places_of(chosen.scores, clip_ids))
                     chosen.found.clips = chosen.found.clips.among(named)
                 if not len(chosen.found.clips):
                     raise DatasetError("no clip matches; nothing was changed")
@@ -330,7 +333,7 @@ def _transcript(dataset: str, clip_id: str, text: str) -> None:
 def _set_text(dataset: str, field: str, clip_id: str, text: str) -> None:
     snapshot = open_clips(dataset).catalog.now()
     scores = snapshot.parts
-    originals = listing.originals(scores, listing.places_of(scores, [clip_id]), field)
+    originals = listing.originals(scores, places_of(scores, [clip_id]), field)
     _report(manual_edits.set_texts(snapshot.edits, field, {clip_id: text}, originals))
 
 

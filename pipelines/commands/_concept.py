@@ -12,7 +12,8 @@ from curation.scorers.concepts.classifier import LIKELY
 from pipelines.api.whole_job import run_models
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
+from pipelines.catalog.rows.parts import ClipPart, clip_parts
+from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.words.formatting import count
 from pipelines.commands._part_progress import in_parts, on_address
 from pipelines.commands.curate import running

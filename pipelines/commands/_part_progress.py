@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 import click
 
 from curation.plural import plural
-from pipelines.catalog.rows.parts import showing
+from pipelines.catalog.tables.tasks import showing
 from pipelines.commands._on_cluster import on_cluster
 
 _ON_TERMINAL_S, _IN_LOG_S = 0.2, 15.0  # between two lines

@@ -10,23 +10,26 @@ from typing import Any
 
 import click
 
-from curation.clips import MODES, ClipFailure, EncodedClip, Mode, Plan, cut_clips, plan
+from curation.clips.clip import MODES, ClipFailure, EncodedClip, Mode
+from curation.clips.cut import cut_clips
 from curation.clips.mark import MARK, has_mark
+from curation.clips.plan import Plan, plan
 from curation.clips.validate import failure_of
 from curation.cuts import detector
 from curation.cuts.cut import CutDetector
+from curation.dataset.quantities import seconds
 from curation.errors import CannotDecode
 from curation.fetch.path_option import LocalPath
 from curation.plural import plural
 from curation.source import MOTION_FPS, damage_in
 from curation.video.combing import CombWatch
 from curation.video.frames import FilmFrames
+from curation.video.info import VideoInfo
 from curation.video.not_flat import refuse_projection
-from curation.video.probe import VideoInfo, probe
+from curation.video.probe import probe
 from curation.video.stereo import refuse_stereo
 from pipelines.commands.detector_options import detector_options
 from pipelines.commands.film_bar import FilmBar
-from pipelines.spec.units import seconds
 
 _CUTS_SHARE = 0.5  # of the time that a film takes, roughly, until its cuts are found
 _LOOK_SHORT_SIDE_PX = 16  # frames are decoded to see whether they can be; what they show is not looked at

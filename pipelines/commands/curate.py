@@ -14,12 +14,13 @@ from typing import TYPE_CHECKING, NoReturn
 import click
 from rich.console import Console
 
+from curation.cluster.connection import KEPT
 from curation.cuts import DETECTORS
 from curation.data_files import naming_odd_spaces
 from curation.dataset.structured_log import log_if_asked
 from curation.fetch.location import local_uri
 from curation.weights.implementations import PROFILES
-from pipelines.commands.main import KEPT, again
+from pipelines.commands.main import again
 from pipelines.spec import Spec, SpecError, parse_spec, read_yaml, read_yaml_text
 from pipelines.spec.adding import adding_to
 from pipelines.spec.changes import apply

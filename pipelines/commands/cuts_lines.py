@@ -10,7 +10,8 @@ from curation.cuts.cut import Cut, CutDetector, Seen
 from curation.cuts.margins import cuts_for_job
 from curation.errors import CannotDecode
 from curation.plural import plural
-from curation.video.probe import VideoInfo, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 
 _MIN_S = 2.0  # a job's default `clips.min`
 

@@ -12,7 +12,9 @@ import click
 import duckdb
 
 from curation.data_files import read_yaml
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.parts import partial_notice
+from curation.dataset.quantities import size_bytes
 from curation.dataset.schema import BY_HAND, Score
 from curation.dataset.store_cache import as_listed
 from curation.decisions import presets
@@ -20,7 +22,6 @@ from curation.decisions.mixed_versions import mixed_version_warnings
 from curation.decisions.reasons import KEPT_BY_HAND
 from curation.decisions.rules import EXTENDS, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
-from curation.decisions.score_table import SchemaError
 from curation.decisions.trims import recorded_yield_s
 from curation.fetch.path_option import LocalPath
 from pipelines.ablation.subsets import ablate
@@ -52,7 +53,6 @@ from pipelines.export.shards.video_format import CODECS, QUALITIES
 from pipelines.export.shards.write import export
 from pipelines.job.status.live import read_live
 from pipelines.report.page import write_report
-from pipelines.spec.units import size_bytes
 
 
 def plainly(command: Callable[..., None]) -> Callable[..., None]:

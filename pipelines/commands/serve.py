@@ -11,7 +11,6 @@ from curation.dataset.quantities import size_bytes, write_bytes
 from curation.fetch.path_option import LocalPath
 from pipelines.commands._access import open_tokens, public_url_option
 from pipelines.commands._ray_dashboard import use_dashboard
-from pipelines.commands.cluster import cluster_command as cluster_command  # its place in releases
 from pipelines.commands.curate import refuse
 from pipelines.job.cluster.ray_jobs import DEFAULT_ADDRESS
 from pipelines.service.record import UPLOAD_LIMIT
@@ -67,8 +66,9 @@ def serve_command(
     """
     from curation.dataset.structured_log import log_to_stderr
     from curation.fetch.input_policy import InputPolicy
+    from pipelines.errors import Refused
     from pipelines.job.cluster.ray_jobs import RayJobs
-    from pipelines.job.preflight import Refused, locked
+    from pipelines.job.output import locked
     from pipelines.service.app import LOOPBACK, serve
     from pipelines.service.jobs import Jobs
 

@@ -7,6 +7,7 @@ from typing import Any
 from nicegui import ui
 
 from curation.advice import Remedy, split_advice
+from curation.dataset.column_reader import SchemaError
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
 from curation.decisions.balance_groups import balance_groups
@@ -15,7 +16,6 @@ from curation.decisions.decide import judge
 from curation.decisions.reasons import clips_with, crop_limit
 from curation.decisions.rules import Rule, RulesError, parse_rule, parse_validation, write_share
 from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance
-from curation.decisions.score_table import SchemaError
 from curation.decisions.trims import delivered_s
 from pipelines.catalog.dataset import DatasetError
 from pipelines.dashboard._offers import offer

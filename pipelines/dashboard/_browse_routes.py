@@ -19,7 +19,7 @@ from curation.dataset.store_cache import as_listed
 from curation.decisions.rules import RulesError
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.rows.part_cache import exploring
-from pipelines.catalog.rows.parts import showing
+from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import verdict_words
 from pipelines.choices.review.queue import SCREEN

@@ -14,18 +14,19 @@ import numpy as np
 
 from curation.advice import split_advice
 from curation.clips.delivery import COLUMNS, plan_delivery
-from curation.dataset.schema import CAPTIONS, Score, clip_caption
-from curation.decisions.by_part import ClipSet
+from curation.dataset.schema import Score
 from curation.decisions.clip_ids import known_places, with_ids
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import Column, suggested
 from curation.decisions.decide import outcome
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, choices, crop_limit, has_masks, overridden, reasons
 from curation.decisions.trims import delivered_s
 from curation.decisions.videos import clips_of_sources
+from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scorers.transcript.words import clip_transcript
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.queries.clip_list import ClipList
+from pipelines.catalog.queries.clip_list import ClipList, places_of
 from pipelines.catalog.queries.moves import Moves
 from pipelines.catalog.rows.journal import TAGS
 from pipelines.catalog.tables.media import KeyFrame
@@ -40,6 +41,7 @@ from pipelines.dashboard.page import look
 from pipelines.dashboard.view import View
 from pipelines.search.find import Found, Question, read_columns
 from pipelines.selection import listing
+from pipelines.selection.by_verdict import verdicts
 
 PAGE = 48  # tiles
 _LISTINGS, _TILES = 16, 20_000  # kept in memory per dataset
@@ -132,7 +134,7 @@ class Browser:
         scores.once("listings", dict)[key] = carried
 
     def places(self, clip_ids: Sequence[str]) -> np.ndarray:
-        return listing.places_of(self.scores, clip_ids)
+        return places_of(self.scores, clip_ids)
 
     def rows(self, places: Sequence[int], columns: Sequence[str] = ()) -> list[dict[str, Any]]:
         """The tile's columns of these clips and `columns`, read once."""
@@ -234,7 +236,7 @@ class Browser:
     def _verdict_menu(self) -> list[tuple[str, str, int]]:
         """Each verdict with its words and its number of clips. A filter with several reasons is followed by them."""
         result = outcome(self.scores, self.bounds)
-        counts = listing.verdicts(self.scores, self.bounds, result)
+        counts = verdicts(self.scores, self.bounds, result)
         general = ("kept", "dropped", "repaired", "masked", KEPT_BY_HAND)
         menu = [(name, name, counts[name]) for name in general if name in counts]
         for each in dropping_filters(result, self.scores.known):

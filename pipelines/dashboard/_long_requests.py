@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 from fastapi import HTTPException, Request
 from fastapi.concurrency import run_in_threadpool
 
-from pipelines.catalog.rows.parts import showing
+from pipelines.catalog.tables.tasks import showing
 
 _T = TypeVar("_T")
 _CLOSED_BY_CLIENT = 499  # as nginx logs it

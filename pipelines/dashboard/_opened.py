@@ -5,8 +5,8 @@ from contextlib import contextmanager
 
 from fastapi import HTTPException
 
+from curation.dataset.column_reader import SchemaError
 from curation.decisions.rules import RulesError
-from curation.decisions.score_table import SchemaError
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
 from pipelines.dashboard.datasets import OpenDataset

@@ -10,7 +10,7 @@ from nicegui import Client, app, run, ui
 
 from curation.dataset.store_cache import as_listed
 from pipelines.catalog.rows.part_cache import exploring
-from pipelines.catalog.rows.parts import showing
+from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.words import formatting
 
 _T = TypeVar("_T")

@@ -5,8 +5,8 @@ import threading
 from abc import ABC, abstractmethod
 from typing import Any
 
+from curation.dataset.column_reader import SchemaError
 from curation.decisions.rules import RulesError
-from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import DatasetError
 from pipelines.dashboard.export_dialog import Cancelled
 from pipelines.dashboard.page import fault

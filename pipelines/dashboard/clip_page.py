@@ -9,6 +9,7 @@ from typing import Any
 
 from nicegui import ui
 
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.segment import PRUNED
 from curation.decisions.caption_words import caption_columns
 from curation.decisions.columns import Column, is_joined
@@ -21,14 +22,14 @@ from curation.decisions.reasons import (
     masked_clips,
     masked_score,
 )
-from curation.decisions.score_table import SchemaError
 from curation.decisions.videos import clips_of_sources
 from curation.errors import NOT_APPLICABLE
+from curation.fetch.member import file_name
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import has_thumbnail, shown_as_delivered, stored_media
-from pipelines.catalog.words.reasons import file_name, reasons_words
+from pipelines.catalog.words.reasons import reasons_words
 from pipelines.dashboard._failed_rules import FailedRule, add_places, failed_rules
 from pipelines.dashboard._page_work import query
 from pipelines.dashboard.datasets import OpenDataset

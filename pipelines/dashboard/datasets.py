@@ -15,9 +15,9 @@ from curation.dataset.schema import BY_HAND
 from curation.dataset.store_cache import as_listed, forget_listings
 from curation.decisions import decide as decisions
 from curation.decisions import distributions, estimates, examples, reasons, statistics
-from curation.decisions.by_part import ClipSet
 from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.clip_ids import places_of_ids
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import LAST_FILTERS, Bound
 from curation.decisions.rules import Rule, Rules, parse_rules
@@ -26,8 +26,10 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import ClipsChanged, PartedScores
-from pipelines.catalog.queries.snapshot import Snapshot, table_files
-from pipelines.catalog.rows.parts import Show, is_large, showing
+from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.queries.stamps import table_files
+from pipelines.catalog.rows.parts import is_large
+from pipelines.catalog.tables.tasks import Show, showing
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.choices.sets import save_set
 from pipelines.report.cards import sides_of

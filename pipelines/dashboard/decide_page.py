@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from nicegui import ui
 
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.schema import BY_HAND, Score
 from curation.decisions import presets
 from curation.decisions.columns import Column, suggested
@@ -17,7 +18,6 @@ from curation.decisions.estimates import sample_of
 from curation.decisions.reasons import KEPT_BY_HAND
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
-from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import FORMATS
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import read_decision

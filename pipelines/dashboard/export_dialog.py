@@ -7,7 +7,7 @@ from typing import Any
 from nicegui import ui
 
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.rows.parts import showing
+from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.words import formatting
 from pipelines.dashboard._job_notice import read_job
 from pipelines.dashboard.page import background

@@ -23,12 +23,12 @@ from starlette.background import BackgroundTask
 
 from curation.clips.correction import stored_parts
 from curation.clips.delivery import COLUMNS, Delivery, plan_delivery
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.media import missing
 from curation.dataset.store_cache import as_listed
 from curation.decisions.by_part import Scores
 from curation.decisions.decide import TABLE
 from curation.decisions.rules import Rules, RulesError
-from curation.decisions.score_table import SchemaError
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.tables.media import KeyFrame, clip_thumbnail

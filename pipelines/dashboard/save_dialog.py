@@ -5,9 +5,9 @@ from typing import Any
 
 from nicegui import ui
 
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.schema import BY_HAND
 from curation.decisions.rules import Rules, RulesError
-from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision
 from pipelines.catalog.words import formatting

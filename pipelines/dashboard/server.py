@@ -11,10 +11,10 @@ from fastapi import FastAPI, Request
 from nicegui import app as pages
 from nicegui import ui
 
+from curation.dataset.column_reader import SchemaError
 from curation.decisions.decide import can_mask
 from curation.decisions.mixed_versions import mixed_version_warnings
 from curation.decisions.rules import Rules, RulesError
-from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words import formatting
 from pipelines.dashboard._balance_page import BalancePage

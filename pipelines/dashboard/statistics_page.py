@@ -8,10 +8,10 @@ from urllib.parse import urlencode
 
 from nicegui import ui
 
+from curation.dataset.column_reader import SchemaError
 from curation.decisions.decide import judge
 from curation.decisions.reasons import Bound
 from curation.decisions.rules import RulesError
-from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.rows.parts import is_large

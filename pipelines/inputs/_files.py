@@ -15,7 +15,7 @@ from fsspec.implementations.local import LocalFileSystem
 from curation.errors import CannotDecode
 from curation.fetch.frame_folder import sequences
 from curation.fetch.input_policy import Forbidden
-from curation.fetch.location import file_system, local_path, local_uri
+from curation.fetch.location import file_system, is_web, local_path, local_uri
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.store_urls import spellings
 from curation.fetch.version import combined
@@ -30,7 +30,7 @@ from pipelines.inputs._trash import is_trash
 from pipelines.inputs._tree import Stored
 from pipelines.inputs._unfinished import has_unfinished_name
 from pipelines.inputs.folder import Others, _contents, _has_videos_name
-from pipelines.inputs.found import Found, Reading, found_at, is_web, local_file
+from pipelines.inputs.found import Found, Reading, found_at, local_file
 
 _LIKELY_VIDEO = 16  # numbered images, from which on the user is told about input.fps
 _TABLES = (".csv", ".tsv", ".jsonl", ".xlsx")

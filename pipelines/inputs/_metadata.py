@@ -9,7 +9,7 @@ from typing import Any
 
 from curation.dataset.entries import CAPTION
 from curation.dataset.list_layout import ListedClip
-from curation.fetch.location import local_path, without_query
+from curation.fetch.location import is_web, local_path, without_query
 from curation.fetch.member import member_of
 from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES, CaptionTable
 from pipelines.inputs._lerobot import LeRobot
@@ -23,7 +23,7 @@ from pipelines.inputs._sidecars import (
     values_of,
 )
 from pipelines.inputs._tree import Tree
-from pipelines.inputs.found import Found, Reading, is_web
+from pipelines.inputs.found import Found, Reading
 
 _CAPTION_FOLDERS = ("metas", "captions", "prompts")  # with a file for each video; `metas` is Cosmos'
 _OF_LEROBOT = re.compile(r"(.*)/(meta(/episodes/chunk-\d+)?|data/chunk-\d+)")

@@ -10,9 +10,9 @@ from typing import Any
 from curation.dataset.entries import CAPTION, INHERITED_TYPE, MISSING
 from curation.dataset.list_layout import plain_name
 from curation.dataset.numbers import Mark, is_large_integer, read_number
-from curation.dataset.schema import CLIPS, SOURCE_TYPE
+from curation.dataset.schema import CLIPS
 from curation.decisions.columns import BUILT_IN, RESERVED
-from curation.fetch.content_credentials import NO_MANIFEST
+from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 
 MOST_COLUMNS = 256

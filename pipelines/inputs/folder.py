@@ -9,8 +9,7 @@ from typing import IO
 from PIL import Image
 
 from curation.fetch.input_policy import Forbidden, from_environment
-from curation.fetch.signature import HEAD_BYTES, is_film
-from curation.fetch.signature import VIDEO_SUFFIXES as VIDEO_SUFFIXES
+from curation.fetch.signature import HEAD_BYTES, VIDEO_SUFFIXES, is_film
 
 _KINDS = 6
 

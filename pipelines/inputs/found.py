@@ -14,8 +14,7 @@ from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset.list_layout import Choices
 from curation.fetch.input_policy import Forbidden, from_environment
-from curation.fetch.location import file_system, local_path, local_uri, readable
-from curation.fetch.location import is_web as is_web
+from curation.fetch.location import file_system, is_web, local_path, local_uri, readable
 from curation.fetch.pace import Pace, asks_to_slow_down, host_of, retry_after
 from curation.fetch.version import local_version, remote_version
 from curation.url_secrets import without_secrets

@@ -32,6 +32,7 @@ from curation.fetch.identity import source_id
 from curation.fetch.input_policy import Forbidden, check_allowed, enforce
 from curation.fetch.location import (
     file_system,
+    is_web,
     local_path,
     local_uri,
     on_disk,
@@ -52,11 +53,10 @@ from pipelines.inputs._metadata import Metadata, with_sidecars
 from pipelines.inputs._rows import Rows, embedded
 from pipelines.inputs._segmented import of_playlist
 from pipelines.inputs._tree import Stored
-from pipelines.inputs.folder import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from pipelines.inputs.folder import _has_videos_name, has_films_name
-from pipelines.inputs.found import Found, Reading, found_at, is_web, tables
+from pipelines.inputs.found import Found, Reading, found_at, tables
 from pipelines.inputs.partition import Owner
-from pipelines.inputs.uploads import FOLDER as UPLOADS
+from pipelines.inputs.upload_captions import FOLDER as UPLOADS
 from pipelines.spec.sections import Input
 
 logger = logging.getLogger(__name__)

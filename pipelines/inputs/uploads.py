@@ -8,10 +8,8 @@ from curation.fetch.identity import source_id
 from curation.fetch.location import local_path
 from curation.fetch.store_urls import spellings
 from pipelines.inputs._sidecars import SUFFIXES
-from pipelines.inputs._sidecars import names_beside as names_beside
-from pipelines.inputs._upload_tables import TABLE_SUFFIXES as TABLE_SUFFIXES
-from pipelines.inputs.upload_captions import FOLDER as FOLDER
-from pipelines.inputs.upload_captions import UploadedCaptions
+from pipelines.inputs._upload_tables import TABLE_SUFFIXES
+from pipelines.inputs.upload_captions import FOLDER, UploadedCaptions
 
 CAPTION_SUFFIXES = (*SUFFIXES, *TABLE_SUFFIXES)
 """Of the sidecars and tables that a job reads beside its videos."""

@@ -38,7 +38,7 @@ from pipelines.job.resources.share import Claim
 from pipelines.job.status.live import Progress
 from pipelines.job.status.metrics import Metrics
 from pipelines.report.usage import Usage, side_by_side
-from pipelines.spec import Resources
+from pipelines.spec.sections import Resources
 from pipelines.store.commit import Collector, Committer
 
 _ANSWER_S = 2.0  # how old the job's progress is at most, and the finished work that a coordinator's death costs

@@ -16,7 +16,7 @@ from pipelines.job.execution.executor import Event
 from pipelines.job.execution.work import why_failed
 from pipelines.job.status.live import Progress
 from pipelines.job.status.metrics import Metrics
-from pipelines.spec import Resources
+from pipelines.spec.sections import Resources
 from pipelines.store.commit import Collector
 
 Row = dict[str, Any]

@@ -20,7 +20,7 @@ from curation.scoring.plan import expensive_columns, given_by, only
 from curation.stored_records import NewerFormat
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.unfinished import JOB
-from pipelines.errors import JobFailed as JobFailed
+from pipelines.errors import JobFailed, Refused
 from pipelines.inputs.downloaded import overwritten_by_copies
 from pipelines.inputs.partition import write_seen
 from pipelines.inputs.sources import InputError, absolute
@@ -31,17 +31,11 @@ from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.execution.outage import Outage
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace
-from pipelines.job.output import job_locked, job_transaction
-from pipelines.job.preflight import (
-    Refused,
-    check_weights,
-    open_output,
-    traceless,
-)
+from pipelines.job.output import job_locked, job_transaction, open_output, traceless
+from pipelines.job.preflight import check_weights
 from pipelines.job.space import ENCODED_FILES, SpaceWatch, check_space, expected_growth
 from pipelines.job.status.live import Progress, describe, told
-from pipelines.job.steps import Job
-from pipelines.job.steps import Show as Show
+from pipelines.job.steps import Job, Show
 from pipelines.spec import Spec
 from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.concepts import with_stored_concepts

@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 
 from curation.data_files import read_yaml
 from curation.dataset import attempts, lease
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.steps import discard_steps
 from curation.dataset.storage import DESKTOP_FILES, Storage
-from curation.decisions.score_table import SchemaError
 from curation.fetch.store_urls import are_same
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.tables.locks import TABLES_LOCK, tables_locked
@@ -23,7 +23,6 @@ from pipelines.catalog.transaction import transaction
 from pipelines.errors import Refused
 from pipelines.job.job_filters import note_earlier_filters
 from pipelines.job.lowered_minimum import note_lowered
-from pipelines.job.space import check_space as check_space
 from pipelines.job.status.live import NAME as LIVE
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import roles_turned_off

@@ -11,21 +11,8 @@ from curation.weights.published import TRANSNETV2
 from curation.weights.registry import check
 from curation.weights.remote import HubWeights, LocalWeights, UrlWeights
 from pipelines.errors import Refused
-from pipelines.job.output import check_space, locked, open_output, traceless
-from pipelines.job.resources.demands import STAGES, Pool, Pools
 from pipelines.spec import Spec
 
-__all__ = [
-    "STAGES",
-    "Pool",
-    "Pools",
-    "Refused",
-    "check_space",
-    "check_weights",
-    "locked",
-    "open_output",
-    "traceless",
-]
 __getattr__ = former(__name__, "pipelines._released.pools")
 
 

@@ -17,13 +17,14 @@ from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
 from pipelines.catalog.queries.cache import Catalog, open_catalog
+from pipelines.errors import Refused
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_clips, unscored_or_stale
 from pipelines.job.curate import written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.output import job_transaction
-from pipelines.job.preflight import Refused, check_weights
+from pipelines.job.preflight import check_weights
 from pipelines.job.saved_rules import saved_rules
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job, Show, Step

@@ -24,8 +24,7 @@ from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.job._preset_rules import find_gaps, without_gaps
 from pipelines.job._stored_clips import mismatched_transcripts, score_clips, unscored_clips
-from pipelines.job.curate import Curation
-from pipelines.job.curate import deferred as deferred
+from pipelines.job.curate import Curation, deferred
 from pipelines.job.saved_rules import SavedChanges
 from pipelines.spec import Spec
 from pipelines.store.unscored import Unscored

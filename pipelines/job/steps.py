@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.rows.parts import showing
+from pipelines.catalog.tables.tasks import showing
 from pipelines.job.status.live import Progress
 from pipelines.spec import Spec
 

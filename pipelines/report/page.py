@@ -18,7 +18,8 @@ from curation.clips.delivery import plan_delivery
 from curation.dataset.parts import partial_notice
 from curation.dataset.public_rows import public_rows
 from curation.dataset.store_cache import as_listed
-from curation.decisions.by_part import ClipSet, Scores
+from curation.decisions.by_part import Scores
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import Judged, can_mask, judge, repaired
 from curation.decisions.distributions import slider_summaries
 from curation.decisions.estimates import sample_of

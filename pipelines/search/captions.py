@@ -8,11 +8,11 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.schema import CAPTIONS
 from curation.decisions.by_part import Scores
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores
 from curation.decisions.score_table import connect, text
+from curation.scorers.captions.kinds import CAPTIONS
 from curation.scorers.captions.merge import content_words
 from pipelines.catalog.rows.journal import Edits
 from pipelines.search.vectors import Wanted

@@ -28,7 +28,8 @@ from pipelines.catalog.decisions.files import names, read_decision, write_decisi
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.rows.journal import CONCEPT, Edits
-from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
+from pipelines.catalog.rows.parts import ClipPart, clip_parts
+from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.transaction import transaction
 from pipelines.choices.footage.record import discard
 from pipelines.errors import Refused

@@ -31,9 +31,9 @@ from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.corrected_scores import add_scores, drop_columns, scoring_id
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts, show_step
+from pipelines.catalog.rows.parts import ClipPart, clip_parts
 from pipelines.catalog.tables.commit import replace_tables, stage_file
-from pipelines.catalog.tables.tasks import wide_tasks
+from pipelines.catalog.tables.tasks import over_parts, show_step, wide_tasks
 from pipelines.errors import Refused
 from pipelines.search import examples
 from pipelines.search.embedding_file import EmbeddingFile, count_models, usual_model

@@ -24,12 +24,12 @@ import numpy as np
 from PIL import Image, ImageOps, UnidentifiedImageError
 
 from curation.advice import Advised, prefixed
-from curation.dataset.schema import CAPTIONS
 from curation.decisions.by_part import Scores
 from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.clip_set import ClipSet
 from curation.errors import CannotScore
 from curation.moved import former
+from curation.scorers.captions.kinds import CAPTIONS
 from curation.scorers.concepts.calibration import unit
 from curation.scorers.concepts.classifier import LIKELY, WITHOUT, Classifier, Description, fit, probability
 from curation.scorers.duplicates.groups import clip_vectors

@@ -25,7 +25,7 @@ from pipelines.catalog.tables.tasks import over_parts
 from pipelines.search.embedding_file import MODEL_COLUMNS, count_models, usual_model
 from pipelines.search.index import build_indexes, without_index, worth_indexing
 from pipelines.search.pieces import InFile, InMemory, Piece, pieces_of
-from pipelines.search.rounded import Rounded as Rounded
+from pipelines.search.rounded import Rounded
 
 __getattr__ = former(__name__, "pipelines._released.vectors")
 

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from curation.decisions.by_part import ClipSet, Scores
+from curation.decisions.by_part import Scores
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import Outcome, judge, repaired
 from curation.decisions.reasons import OCCASIONAL, Bound, Reason, clips_with, has_masks, masked_clips
 from curation.decisions.statistics import corrected_clips

@@ -9,8 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.clips.delivery import Delivery, plan_delivery
-from curation.dataset.schema import clip_caption
 from curation.fetch.member import file_name
+from curation.scorers.captions.kinds import clip_caption
 from curation.scorers.transcript.words import clip_transcript
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.corrected_times import delivered_columns

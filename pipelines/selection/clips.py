@@ -17,8 +17,8 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.numbers import EXACT_FLOATS
-from curation.decisions.by_part import ClipSet
 from curation.decisions.clip_ids import with_ids
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import resolve
 from curation.decisions.masking import OVERLAYS
@@ -31,9 +31,10 @@ from pipelines.catalog.decisions.files import check_name, names, read_decision, 
 from pipelines.catalog.decisions.given_rules import GivenRules, read_rules
 from pipelines.catalog.queries import clip_columns
 from pipelines.catalog.queries.cache import Catalog, open_catalog
-from pipelines.catalog.queries.clip_list import ClipList
+from pipelines.catalog.queries.clip_list import ClipList, places_of
 from pipelines.catalog.queries.parted_scores import whole_scores
-from pipelines.catalog.queries.snapshot import Snapshot, Stamps
+from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.queries.stamps import Stamps
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Change, conflict_warnings
 from pipelines.catalog.transaction import open_for_reading, transaction
 from pipelines.catalog.words import formatting
@@ -413,7 +414,7 @@ class Clips:
     def _set_texts(self, field: str, texts: Mapping[str, str | None]) -> int:
         with self.catalog.lock, transaction(self.dataset):
             scores = self.catalog.now().parts
-            originals = listing.originals(scores, listing.places_of(scores, list(texts)), field)
+            originals = listing.originals(scores, places_of(scores, list(texts)), field)
             return _changed(manual_edits.set_texts(self.catalog.edits, field, texts, originals))
 
     def trim_clip(self, clip_id: str, start: float | None = None, end: float | None = None) -> Clip:
@@ -443,7 +444,7 @@ class Clips:
         for line in conflict_warnings(done.change.conflicts if done.change else ()):
             warnings.warn(line, stacklevel=3)
         with self.current() as (snapshot, selected):
-            places = listing.places_of(snapshot.parts, done.clip_ids)
+            places = places_of(snapshot.parts, done.clip_ids)
             return self._clips(snapshot, places, _crop_limit(snapshot, selected), selected.rules)
 
     def undo_edit(self, change: int | None = None) -> str:

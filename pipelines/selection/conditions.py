@@ -11,8 +11,9 @@ import pyarrow.compute as pc
 
 from curation.dataset.numbers import EXACT_FLOATS
 from curation.dataset.schema import Score
-from curation.decisions.by_part import ClipSet, Scores, select_clips
+from curation.decisions.by_part import Scores, select_clips
 from curation.decisions.clip_ids import with_ids
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import BOOLEAN, Column, has_integers, precision
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import judged_score, passing_and_breaking

@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.schema import clip_caption
-from curation.decisions.by_part import ClipSet, Scores, at_places
+from curation.decisions.by_part import Scores, at_places
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import has_integers
 from curation.decisions.large_integers import stored_integers
 from curation.decisions.part_scores import PartScores
@@ -17,16 +17,13 @@ from curation.decisions.score_table import high_column
 from curation.decisions.videos import clips_of_sources
 from curation.fetch.signed_urls import last_segment, names_signed_url
 from curation.moved import former
+from curation.scorers.captions.kinds import clip_caption
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
-from pipelines.catalog.queries.clip_list import places_of as places_of
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Edits
 from pipelines.search.find import Found, Question
-from pipelines.selection.by_verdict import verdicts as verdicts
 from pipelines.selection.by_verdict import with_verdict
-from pipelines.selection.conditions import MANUAL as MANUAL
-from pipelines.selection.conditions import column_of as column_of
-from pipelines.selection.conditions import compared_score, satisfying
+from pipelines.selection.conditions import column_of, compared_score, satisfying
 from pipelines.selection.texts import CAPTION_COLUMNS, Text, texts_in
 
 __getattr__ = former(__name__, "pipelines._released.listing")

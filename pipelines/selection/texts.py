@@ -5,8 +5,8 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.schema import CAPTIONS
 from curation.decisions.part_scores import PartScores
+from curation.scorers.captions.kinds import CAPTIONS
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Edits
 
 CAPTION_COLUMNS = [f"caption_{kind}" for kind in CAPTIONS]

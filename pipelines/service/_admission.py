@@ -9,8 +9,9 @@ from curation.dataset.storage import Storage
 from curation.fetch.input_policy import Forbidden, InputPolicy
 from curation.fetch.location import local_path
 from curation.scoring.custom import installed
+from pipelines.errors import Refused
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
-from pipelines.job.preflight import Refused, check_weights, check_weights_allowed
+from pipelines.job.preflight import check_weights, check_weights_allowed
 from pipelines.job.resources.admission import admit, least_cpus
 from pipelines.job.resources.demands import demands_of, gpus_placed_by_ray, scoring_pools, with_footprints
 from pipelines.job.resources.nodes import nodes_of

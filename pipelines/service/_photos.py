@@ -10,7 +10,8 @@ from pathlib import Path
 from PIL import Image
 
 from curation.dataset.storage import Storage
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service._store import JobError
+from pipelines.service.jobs import Jobs
 from pipelines.service.record import ENDED
 
 FOLDER = "photos"

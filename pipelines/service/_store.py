@@ -16,8 +16,8 @@ from curation.stored_records import parse_record
 from curation.url_secrets import PublicError, public, without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs.sources import absolute
+from pipelines.inputs.upload_captions import FOLDER as UPLOADS
 from pipelines.inputs.upload_captions import end_upload
-from pipelines.inputs.uploads import FOLDER as UPLOADS
 from pipelines.service.record import (
     RUN_FILE,
     BadRecord,

@@ -17,8 +17,9 @@ from starlette.types import Receive, Scope, Send
 
 from curation.url_secrets import public
 from pipelines.dashboard.proxy import PublicUrl, answer_only_at
+from pipelines.service._store import JobError
 from pipelines.service.auth import Failures, Gate, refusal
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service.jobs import Jobs
 from pipelines.service.ownership import Ownership
 from pipelines.service.pages import pages, run_controls
 from pipelines.service.routes import Fault, api

@@ -8,9 +8,10 @@ import threading
 from dataclasses import dataclass, field
 from typing import Literal
 
-from curation.decisions.score_table import SchemaError
+from curation.dataset.column_reader import SchemaError
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service._store import JobError
+from pipelines.service.jobs import Jobs
 from pipelines.trainers.plan import ExportPlan
 from pipelines.trainers.run import Order, export_for, place, preview
 

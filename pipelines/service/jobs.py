@@ -18,15 +18,15 @@ from curation.fetch.store_urls import distinct
 from curation.runs.sample_files import IMAGE
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.errors import Refused
 from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.sources import is_there
-from pipelines.inputs.uploads import FOLDER as UPLOADS
+from pipelines.inputs.upload_captions import FOLDER as UPLOADS
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
-from pipelines.job.preflight import Refused, open_output
+from pipelines.job.output import open_output
 from pipelines.service import _samples
 from pipelines.service._admission import Needs, check_inputs, check_models, check_scorers, job_name, least_needs_of
 from pipelines.service._job_list import Job, JobList
-from pipelines.service._logs import LOG
 from pipelines.service._scheduler import Scheduler
 from pipelines.service._store import JobError, JobStore
 from pipelines.service.holders import check_confirmed, check_may_replace_model
@@ -49,8 +49,6 @@ from pipelines.service.runs import (
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import Scoring, named_scorers, resolve
 from pipelines.spec.presets import with_own_preset
-
-__all__ = ["LOG", "Job", "JobError", "Jobs"]
 
 _TICK_S = 1.0
 

@@ -70,7 +70,7 @@ def _service(arguments: Arguments) -> "FastAPI":
     from curation.dataset.structured_log import log_to_stderr
     from curation.fetch.input_policy import InputPolicy
     from pipelines.job.cluster.ray_jobs import RayJobs
-    from pipelines.job.preflight import locked
+    from pipelines.job.output import locked
     from pipelines.service.app import create_app
     from pipelines.service.jobs import Jobs
     from pipelines.service.tokens import TokenStore, default_path

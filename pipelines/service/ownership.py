@@ -9,8 +9,9 @@ import re
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from pipelines.dashboard.proxy import own_path
+from pipelines.service._store import JobError
 from pipelines.service.auth import SAFE_METHODS, refusal
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import Principal, Role
 
 _OF_A_JOB = re.compile(r"/(?:api/jobs|d)/(?P<job>[^/]+)")

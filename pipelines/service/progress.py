@@ -7,7 +7,8 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.report.usage import Usage
 from pipelines.service._photos import photo_names
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service._store import JobError
+from pipelines.service.jobs import Jobs
 from pipelines.service.record import ENDED, State
 from pipelines.service.run_progress import Training, training_of
 

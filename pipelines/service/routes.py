@@ -12,12 +12,13 @@ from pydantic import BaseModel, ConfigDict, Field
 from curation.data_files import read_json, read_yaml
 from curation.url_secrets import public
 from curation.version import __version__
-from pipelines.service.auth import BODY_BYTES as BODY_BYTES
+from pipelines.service._job_list import Job
+from pipelines.service._store import JobError
 from pipelines.service.auth import SAFE_METHODS, principal_of
 from pipelines.service.cluster import Cluster, ClusterView
 from pipelines.service.exports import Export, Exports
 from pipelines.service.holders import Holder
-from pipelines.service.jobs import Job, JobError, Jobs
+from pipelines.service.jobs import Jobs
 from pipelines.service.ownership import check_may_change
 from pipelines.service.progress import ProgressOut, progress_of
 from pipelines.service.pulse import Pulse

@@ -7,10 +7,12 @@ from fastapi import APIRouter, Query, Response
 from pydantic import BaseModel, ConfigDict, Field
 
 from pipelines.service import _photos
+from pipelines.service._store import JobError
 from pipelines.service._trainer import ask_trainer
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service.auth import BODY_BYTES
+from pipelines.service.jobs import Jobs
 from pipelines.service.record import JOB_ID
-from pipelines.service.routes import BODY_BYTES, JobId, JobOut, Submitter, fault_responses, needs
+from pipelines.service.routes import JobId, JobOut, Submitter, fault_responses, needs
 from pipelines.service.runs import RunOrder, run_policy
 from pipelines.service.starting_models import check_lora, check_start
 

@@ -10,8 +10,10 @@ from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
 from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder, step_video
 from curation.url_secrets import public
 from pipelines.dashboard.files import ranged
+from pipelines.service._job_list import Job
 from pipelines.service._samples import MOST_STEPS, open_stages
-from pipelines.service.jobs import Job, JobError, Jobs
+from pipelines.service._store import JobError
+from pipelines.service.jobs import Jobs
 from pipelines.service.record import JOB_ID, State
 from pipelines.service.routes import JobId, Submitter, fault_responses, needs
 

@@ -10,7 +10,9 @@ from typing import NamedTuple
 from curation.fetch.input_policy import Forbidden, InputPolicy
 from pipelines.dashboard.run_page import kept_steps
 from pipelines.dashboard.run_page.folder import RunFolder
-from pipelines.service.jobs import Job, JobError, Jobs
+from pipelines.service._job_list import Job
+from pipelines.service._store import JobError
+from pipelines.service.jobs import Jobs
 
 _INDEX = "model_index.json"  # of every model in diffusers' layout, and of our own
 _MOST_ENTRIES = 2000  # of one folder, which may hold millions of videos

@@ -7,8 +7,10 @@ from curation.url_secrets import public
 from pipelines.dashboard.navigation import links
 from pipelines.dashboard.run_page import differing_settings, latest_losses, read_status
 from pipelines.dashboard.run_page.folder import RunFolder
+from pipelines.service._job_list import Job
 from pipelines.service._photos import photo_names
-from pipelines.service.jobs import Job, JobError, Jobs
+from pipelines.service._store import JobError
+from pipelines.service.jobs import Jobs
 from pipelines.service.starting_models import starting_loras, starting_models
 
 TRAIN_LINK = "/jobs/{dataset}/train"

@@ -9,7 +9,8 @@ from pydantic import BaseModel, ConfigDict, Field
 from starlette.requests import ClientDisconnect
 
 from pipelines.service import _photos
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service._store import JobError
+from pipelines.service.jobs import Jobs
 from pipelines.service.routes import JobId, fault_responses, needs
 from pipelines.service.uploads import Needed, Uploads
 

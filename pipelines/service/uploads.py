@@ -22,10 +22,11 @@ from pipelines.catalog.words import formatting
 from pipelines.errors import Refused
 from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.removed import read_removed
-from pipelines.inputs.upload_captions import MOST_BYTES, UploadedCaptions
-from pipelines.inputs.uploads import CAPTION_SUFFIXES, FOLDER, upload_name
+from pipelines.inputs.upload_captions import FOLDER, MOST_BYTES, UploadedCaptions
+from pipelines.inputs.uploads import CAPTION_SUFFIXES, upload_name
 from pipelines.service import _photos
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service._store import JobError
+from pipelines.service.jobs import Jobs
 from pipelines.service.record import Record
 
 _PART_BYTES = 240  # file systems allow 255, and a sidecar's name is longer than its video's

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from pipelines.spec import SpecError
+from pipelines.spec._reading import SpecError
 from pipelines.spec.changes import stored_job
 
 

@@ -9,8 +9,10 @@ from curation.dataset.storage import Storage
 from curation.decisions.rules import RULE_KEYS
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.spec import Models, Spec, SpecError, parse_spec, read_yaml_text
 from pipelines.spec._fields import fields_by_name
+from pipelines.spec._job import Spec
+from pipelines.spec._models import Models
+from pipelines.spec._reading import SpecError, parse_spec, read_yaml_text
 
 _SECTIONS = ("scores", "models", "resources", "scorers")
 

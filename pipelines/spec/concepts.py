@@ -3,7 +3,9 @@
 from collections.abc import Iterable
 
 from pipelines.errors import Refused
-from pipelines.spec import Role, Spec, SpecError
+from pipelines.spec._job import Spec
+from pipelines.spec._models import Role
+from pipelines.spec._reading import SpecError
 from pipelines.spec.changes import resolve, stored_job
 
 

@@ -4,7 +4,8 @@ from contextlib import suppress
 
 from curation.dataset.storage import Storage
 from curation.fetch.store_urls import are_same
-from pipelines.spec import Spec, SpecError
+from pipelines.spec._job import Spec
+from pipelines.spec._reading import SpecError
 from pipelines.spec.changes import stored_job
 
 _MOST_NEIGHBOURS = 20  # folders that a new partition looks into; its parent may hold thousands of others

@@ -21,7 +21,9 @@ from curation.weights.implementations import CHANGED_ROLES, LOCAL_CAPTIONER, SUC
 from curation.weights.registry import Choice, class_of, formerly
 from curation.weights.versions import REVISED
 from pipelines.catalog.dataset import Dataset
-from pipelines.spec import Role, Spec, SpecError, parse_spec
+from pipelines.spec._job import Spec
+from pipelines.spec._models import Role
+from pipelines.spec._reading import SpecError, parse_spec
 from pipelines.spec.earlier_job import earlier_dataset
 
 _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption_merge": "caption_merged_model"}

@@ -6,7 +6,8 @@ from typing import Any
 from curation.decisions import presets
 from curation.decisions.rules import RulesError
 from pipelines.catalog.words.formatting import some_of
-from pipelines.spec import Spec, SpecError, parse_spec
+from pipelines.spec._job import Spec
+from pipelines.spec._reading import SpecError, parse_spec
 from pipelines.spec.changes import stored_job
 from pipelines.spec.earlier_job import earlier_dataset
 from pipelines.spec.sections import NEWEST

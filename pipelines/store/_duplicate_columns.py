@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
 from curation.decisions.copy_merits import is_mute
-from curation.scorers.duplicates.fingerprint import COPY, SAME
+from curation.scorers.duplicates.fingerprint_format import COPY, SAME
 from curation.scorers.duplicates.groups import threshold_of
 from pipelines.catalog.tables.files import read_columns
 from pipelines.store._similar import SIGNATURES, Space

@@ -30,11 +30,8 @@ from curation.source import failed_row
 from pipelines import hooks
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows import parts
-from pipelines.catalog.tables.change import Change, ShowClips, unchanged
-from pipelines.catalog.tables.change import Complete as Complete
+from pipelines.catalog.tables.change import Change, Complete, ShowClips, unchanged
 from pipelines.catalog.tables.commit import delete_files
-from pipelines.catalog.tables.commit import finish_compaction as finish_compaction
-from pipelines.catalog.tables.commit import replace_tables as replace_tables
 from pipelines.catalog.tables.files import is_written_by_job, source_of
 from pipelines.catalog.tables.layout import Layout
 from pipelines.catalog.tables.write import write_sources, write_tables

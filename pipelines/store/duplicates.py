@@ -28,9 +28,8 @@ from curation.scorers.duplicates import neighbours
 from curation.scorers.duplicates.fingerprint import as_similarity
 from curation.scorers.duplicates.fingerprint_format import COPY_MATCH, PARTIAL_MATCH
 from curation.scorers.duplicates.signature import CERTAIN
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.tables.change import Complete, new_values, unchanged
-from pipelines.catalog.tables.files import is_compacted
 from pipelines.catalog.tables.source_files import SourceFiles
 from pipelines.catalog.tables.spill import enough_room, insert, number
 from pipelines.catalog.tables.tasks import wide_tasks

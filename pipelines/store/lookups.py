@@ -8,9 +8,10 @@ import duckdb
 import pyarrow as pa
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
+from pipelines.catalog.rows.parts import ClipPart, clip_parts
 from pipelines.catalog.tables.source_files import SourceFiles
 from pipelines.catalog.tables.spill import enough_room, insert, spilling
+from pipelines.catalog.tables.tasks import over_parts
 
 
 def current_sources(dataset: Dataset, columns: Sequence[str]) -> duckdb.DuckDBPyConnection:

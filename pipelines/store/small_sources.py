@@ -25,9 +25,10 @@ import pyarrow as pa
 from curation.data_files import read_yaml
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.schema import CLIPS
-from curation.dataset.segment import PRUNED, FinishedClip, media_file
+from curation.dataset.segment import PRUNED, media_file
 from curation.dataset.storage import Storage
 from curation.moved import former
+from curation.scoring.finished_clip import FinishedClip
 from pipelines.catalog.tables.change import Change, Complete, FileContents, media_of, unchanged
 from pipelines.export.shards.layout import appends
 from workers.tasks import each

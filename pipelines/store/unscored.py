@@ -14,11 +14,13 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, JOB_FINDINGS, correction_of
 from curation.dataset.extra_columns import merged_schema
-from curation.dataset.schema import CAPTIONS, CLIPS
-from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.schema import CLIPS
+from curation.dataset.segment import Segment
 from curation.decisions.flawed_captions import CHECKED_COLUMNS, is_bad_answer, unrepaired
 from curation.decisions.lacking import Measure, lacking, read_columns, roles_of, written_columns
 from curation.decisions.stale import columns_to_read, recorded, stale_scores
+from curation.scorers.captions.kinds import CAPTIONS
+from curation.scoring.finished_clip import FinishedClip
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.catalog.rows.corrected_rows import CorrectedRows

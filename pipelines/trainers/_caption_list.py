@@ -7,11 +7,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from curation.dataset.entries import Span
 from curation.dataset.list_layout import Choices, Layout, Video, column_of, header_names
 from curation.dataset.lists import ListError
 from curation.dataset.records import Records, read_records
-from curation.fetch.entry import seconds_at
+from curation.fetch.entry import Span, seconds_at
 from curation.fetch.location import local_uri, on_disk
 from curation.fetch.member import member_of
 from pipelines.catalog.dataset import DatasetError

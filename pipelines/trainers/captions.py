@@ -7,11 +7,8 @@ from typing import Any
 
 from curation.dataset.lists import suffix_of
 from curation.dataset.plain_text import without_controls
-from curation.dataset.schema import CAPTIONS, clip_caption
-from curation.dataset.trigger_word import has_trigger as has_trigger
-from curation.dataset.trigger_word import with_placeholder_filled as with_placeholder_filled
 from curation.dataset.trigger_word import with_trigger
-from curation.scorers.captions.kinds import EDITED
+from curation.scorers.captions.kinds import CAPTIONS, EDITED, clip_caption
 from pipelines.catalog.dataset import DatasetError
 from pipelines.trainers._caption_list import CaptionList
 

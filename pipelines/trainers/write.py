@@ -22,9 +22,8 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from curation.dataset.schema import SOURCE_TYPE
 from curation.errors import CannotDecode
-from curation.fetch.content_credentials import with_declarations
+from curation.fetch.content_credentials import SOURCE_TYPE, with_declarations
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.stored_records import NewerFormat, parse_record
 from curation.url_secrets import public

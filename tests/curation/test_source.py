@@ -11,7 +11,9 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips import Clip, cut_clips, plan
+from curation.clips.clip import Clip
+from curation.clips.cut import cut_clips
+from curation.clips.plan import plan
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import Segment, write_segment
 from curation.dataset.storage import Storage

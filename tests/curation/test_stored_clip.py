@@ -1,6 +1,6 @@
 """A stored clip that cannot be decoded says so."""
 
-from curation.dataset.segment import FinishedClip
+from curation.scoring.finished_clip import FinishedClip
 from curation.source import SourceSettings
 from curation.stored_clip import StoredClipStage
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from curation.dataset.segment import FinishedClip
+from curation.scoring.finished_clip import FinishedClip
 from curation.source import SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
 from tests.media import Shot, make_film

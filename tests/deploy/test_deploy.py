@@ -341,7 +341,8 @@ def test_prometheus_reaches_ray_by_whichever_address_it_has() -> None:
 
 def test_the_commands_in_the_files_exist() -> None:
     """The options of `clipmill serve` in compose, systemd and Kubernetes are options that it has."""
-    from pipelines.commands.serve import cluster_command, serve_command
+    from pipelines.commands.cluster import cluster_command
+    from pipelines.commands.serve import serve_command
 
     known = {option for each in (serve_command, cluster_command) for p in each.params for option in p.opts}
     compose = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]["serve"]["command"]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from model.training.checkpoints.checkpoint import steps_in
+from model.training.checkpoints.manifest import steps_in
 from pipelines.catalog.dataset import Dataset
 from tests.model.training.training_runs import write_config
 from tests.model.training.training_shards import make_shards

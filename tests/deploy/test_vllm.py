@@ -5,7 +5,7 @@ import re
 import yaml
 
 from curation.weights.implementations import IMPLEMENTATIONS, PROFILES
-from pipelines.spec import Models
+from pipelines.spec._models import Models
 from tests.references import ROOT
 
 COMPOSE, KUBERNETES = (ROOT / "deploy" / "vllm" / name for name in ("compose.yaml", "kubernetes.yaml"))

@@ -12,8 +12,9 @@ from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.rows.corrected_columns import forget_column_values, read_column_values, write_column_values
+from pipelines.catalog.tables.unfinished import WRITES
 from pipelines.choices.footage.former_clips import forget_clips, remember_clips
-from pipelines.choices.writes import WRITES, finish_writes
+from pipelines.choices.writes import finish_writes
 from pipelines.commands.main import main
 from pipelines.trainers._destination import Destination
 from tests.pipelines.job.in_process import in_process

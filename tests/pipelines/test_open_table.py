@@ -20,12 +20,13 @@ from curation.decisions.rules import RulesError, parse_rule, parse_rules
 from pipelines.ablation.subsets import ablate
 from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide, read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.commands.main import main
 from pipelines.job.output import locked
 from pipelines.report.page import write_report
 from pipelines.spec.changes import apply
 from pipelines.store.commit import compact
+from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset
 
 NOISE = Score("my.noise", "number", "", "sensor noise", "low")

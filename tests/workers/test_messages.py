@@ -12,9 +12,10 @@ from numpy.typing import NDArray
 
 from curation._released.stages import run
 from curation._released.text_stage import TextStage
-from curation.dataset.segment import FinishedClip, Segment, write_segment
+from curation.dataset.segment import Segment, write_segment
 from curation.dataset.storage import Storage
 from curation.errors import CannotScore
+from curation.scoring.finished_clip import FinishedClip
 from workers._released.segments import score_segments
 from workers.wire import message, messages, pack, unpack
 from workers.writer import WriterActor

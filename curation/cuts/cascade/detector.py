@@ -17,7 +17,7 @@ from curation.cuts.pairs import thumb
 from curation.errors import CannotDecode
 from curation.video.decode import SKIPS
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 _CHUNK_FRAMES = 3000  # judged together
 _SHARED_FRAMES = 4 * CONTEXT  # of one chunk and the next: a slow dissolve and some of both its shots

@@ -17,7 +17,7 @@ from curation.cuts.paper.boundaries import Boundary, Limits, Run
 from curation.cuts.paper.frames import CONTEXT_S, Chunk, chunks
 from curation.errors import CannotDecode
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ import numpy as np
 from curation.cuts.pairs import thumb
 from curation.video.decode import SKIPS
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 CHUNK_FRAMES = 1500  # decoded frames examined together
 CONTEXT_S = 5.0  # of one chunk repeated in the next: more than the longest transition and its surroundings

@@ -12,8 +12,6 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from curation.cuts.pairs import coarse as coarse  # released under this module
-
 
 def squared_distances(rows: np.ndarray) -> np.ndarray:
     """(N, N) mean squared distances between rows."""

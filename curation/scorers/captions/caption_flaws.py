@@ -13,10 +13,7 @@
 `caption_flaw` of a clip is the worst of its captions', in this order, or `none`.
 """
 
-from curation.scorers.captions.answers.written import FLAWS as FLAWS
-from curation.scorers.captions.answers.written import NONE as NONE
-from curation.scorers.captions.answers.written import Written as Written
-from curation.scorers.captions.answers.written import worst as worst
+from curation.scorers.captions.answers.written import NONE, Written
 
 LABELS = (NONE, "refusal", "cut_off", "repeats", "too_short", "preamble", "nonsense", "language", "reasoning", "markup")
 """New ones come last, so that each label keeps its number."""

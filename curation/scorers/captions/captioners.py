@@ -13,8 +13,8 @@ from typing import Any
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.captions import caption_flaws
 from curation.scorers.captions.answers.check import checked
+from curation.scorers.captions.answers.written import Written, worst
 from curation.scorers.captions.asking import Question, Result, TimedFrames
-from curation.scorers.captions.caption_flaws import Written
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scoring.scorer import ClipInput, Frames
 
@@ -218,6 +218,6 @@ def _judge(row: Row) -> None:
         if row.get(column) and not row.get(f"{column}_repair"):  # it has not been checked
             flaws.append(caption_flaws.flaw(row[column]))
     if any(flaws) or clip_caption(row):
-        row["caption_flaw"] = caption_flaws.worst(flaws)
+        row["caption_flaw"] = worst(flaws)
     else:
         row["caption_flaw_error"] = "no_caption"

@@ -29,8 +29,9 @@ from curation.scorers.captions._media import Part
 from curation.scorers.captions._settings import NO_VIDEO
 from curation.scorers.captions.answers.check import checked
 from curation.scorers.captions.answers.retry import flaw_of, second_question
+from curation.scorers.captions.answers.written import Written
 from curation.scorers.captions.asking import Question, Result, TimedFrames
-from curation.scorers.captions.caption_flaws import Written, with_answer
+from curation.scorers.captions.caption_flaws import with_answer
 from curation.scorers.captions.chat_api import PATIENCE_S, Answer, ChatClient, ChatServer
 from curation.scorers.captions.merge import EXAMPLES, QUESTION, MergedCaption, check_merged, merge_pairs
 from curation.url_secrets import without_secrets

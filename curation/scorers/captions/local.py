@@ -11,8 +11,8 @@ from curation.scorers.captions import _yes_no, prompts
 from curation.scorers.captions._unsure import without_guesses
 from curation.scorers.captions.answers.check import checked
 from curation.scorers.captions.answers.retry import flaw_of, second_question
+from curation.scorers.captions.answers.written import Written
 from curation.scorers.captions.asking import MIN_SIDE_PX, Question, Result, TimedFrames
-from curation.scorers.captions.caption_flaws import Written
 from curation.scoring.batching import Batches
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import Choice

@@ -23,15 +23,13 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.embedding.class_vectors import class_sentences, imagenet_names, kept
+from curation.scorers.embedding.class_vectors import class_sentences, kept
 from curation.scorers.embedding.frame_size import check_size
 from curation.scorers.embedding.minilm import MiniLM
 from curation.scoring.batching import Batches
 from curation.weights.compat import ensure_torchvision
 from curation.weights.implementations import MINILM
 from curation.weights.packaged import EFFICIENTNET_LITE0, WeightsUnavailable, read_state
-
-__all__ = ["CLASSES_KEPT", "ConseSimilarity", "centre_square", "imagenet_names"]
 
 CLASSES_KEPT = 50
 _INPUT_PX = 224

@@ -4,11 +4,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from curation.scorers.base import BuiltIn
-from curation.scorers.flaws.in_time import TimeFlaws, time_flaws
 from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SOURCE, ClipInput
-
-__all__ = ["Playback", "TimeFlaws", "time_flaws"]
 
 
 class Playback(BuiltIn):

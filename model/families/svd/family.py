@@ -34,10 +34,10 @@ from model.families.svd.workload import Workload, adapted_layers, is_trained
 from model.families.wan.directory import is_wan
 from model.families.wan.single_file import refuse_single_file
 from model.network.unet import VideoUNet
-from model.tasks.camera_lora import CONFIG_FILE, add_lora, save_lora
+from model.tasks.camera_lora import add_lora, save_lora
 from model.tasks.description import FILE as DESCRIPTION
 from model.tasks.description import ModelDescription
-from model.tasks.lora_files import LoraError, read_lora
+from model.tasks.lora_files import CONFIG_FILE, LoraError, read_lora
 from model.tasks.model_directory import write_files
 from model.tasks.video_model import VideoModel
 from model.training.family import Family, FineTuning

@@ -15,15 +15,16 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from model._autoencoder import Autoencoder
+from model._device import available_memory
 from model.conditioning.haar import HaarAutoencoder
 from model.conditioning.image import ImageEncoder
-from model.conditioning.latents import Autoencoder
 from model.conditioning.motion import MotionBuckets
 from model.conditioning.text import TextEncoder, WordsTextEncoder
 from model.diffusion.preconditioning import Kind, LearnedInputScale
+from model.errors import CheckpointError
 from model.families.svd.cost import network_sizes
-from model.network.activation_memory import available_memory
-from model.network.checkpoints import CheckpointError, load_sd21_into, load_unet
+from model.network.checkpoints import load_sd21_into, load_unet
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks._published import how_to_download
 from model.tasks.description import ModelDescription, published_image_to_video

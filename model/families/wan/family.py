@@ -25,9 +25,10 @@ from model.data.buckets import Bucket
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample, signed
 from model.diffusion.loss import mean_outside
+from model.families.wan._clip_shape import ClipShape
 from model.families.wan._first_frame import condition_latents, times_by_token
 from model.families.wan.costs import WanCosts, forward_flops, network_json
-from model.families.wan.directory import FRAMES_PER_LATENT, INDEX, ClipShape, is_wan, published_like, why_not_frames
+from model.families.wan.directory import FRAMES_PER_LATENT, INDEX, is_wan, published_like, why_not_frames
 from model.families.wan.encode import WanBatch, WanEncoder
 from model.families.wan.fine_tuning import fine_tuning, usage
 from model.families.wan.lora import LAYERS, add_lora, read_adapters, write_lora

@@ -18,12 +18,12 @@ from curation.weights.unfilled import Unfilled
 from model.errors import SamplingError
 from model.families.json_files import read_json
 from model.families.wan import _files
+from model.families.wan._clip_shape import ClipShape
 from model.families.wan._first_frame import ImageEncoder
 from model.families.wan.autoencoder import WanAutoencoder
 from model.families.wan.directory import (
     FRAMES_PER_LATENT,
     INDEX,
-    ClipShape,
     boundary_of,
     check_covered,
     size_multiple,
@@ -33,7 +33,6 @@ from model.families.wan.lora import expert_of, merge_lora
 from model.families.wan.prompts import Prompts
 from model.families.wan.published import built_like
 from model.training.run_file.config import Expert, Task
-from model.training.step.encoding import dtype_of as dtype_of
 from model.video_io import to_bytes
 
 STEPS, GUIDANCE = 50, 5.0

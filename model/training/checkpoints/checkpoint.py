@@ -29,22 +29,17 @@ from model.training._first_rank import on_any_rank, on_first_rank
 from model.training._groups import checkpoint_group, shared_mesh
 from model.training._output import Folder
 from model.training.checkpoints._tensor_files import TensorReader, TensorWriter
-from model.training.checkpoints.manifest import MANIFEST as MANIFEST
-from model.training.checkpoints.manifest import RETUNED as RETUNED
-from model.training.checkpoints.manifest import CheckpointProblem as CheckpointProblem
 from model.training.checkpoints.manifest import (
+    CheckpointProblem,
     DamagedCheckpoint,
+    Manifest,
     PassingCheckpointProblem,
+    path_of,
+    read_manifest,
     remove_incomplete,
     set_aside,
+    steps_in,
 )
-from model.training.checkpoints.manifest import Manifest as Manifest
-from model.training.checkpoints.manifest import best_step as best_step
-from model.training.checkpoints.manifest import compare_settings as compare_settings
-from model.training.checkpoints.manifest import losses_by_step as losses_by_step
-from model.training.checkpoints.manifest import path_of as path_of
-from model.training.checkpoints.manifest import read_manifest as read_manifest
-from model.training.checkpoints.manifest import steps_in as steps_in
 from model.training.output_lock import Replaced
 from model.training.step.ema import local
 

@@ -6,7 +6,8 @@ import logging
 import time
 from collections.abc import Callable
 
-from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem
+from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.manifest import CheckpointProblem
 from model.training.run_file.config import SavingConfig
 
 log = logging.getLogger("clipmill.train")

@@ -19,10 +19,10 @@ import torch.distributed as dist
 
 from curation.plural import plural
 from model.training._first_rank import on_first_rank
+from model.training._groups import Ranks
 from model.training.launch import failures, torchrun
 from model.training.launch.failures import Interrupted, RankLost
 from model.training.launch.history import Fault, History, Position, Record, leave_fault
-from model.training.launch.ranks import Ranks
 from model.training.launch.signals import StopRequest
 from model.training.launch.stalls import Stall, StallWatch
 from model.training.output_lock import RUN_ID, check_current

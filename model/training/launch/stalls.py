@@ -19,7 +19,7 @@ from typing import NamedTuple
 import torch.distributed as dist
 
 from model.data import faults
-from model.training.launch.ranks import Ranks
+from model.training._groups import Ranks
 
 log = logging.getLogger("clipmill.train")
 STALL_S = 120.0

@@ -23,8 +23,8 @@ from model.data.randomness import Purpose, Streams, ordinal_of
 from model.data.sample import TrainingSample
 from model.data.selection import Selection
 from model.data.shards import DataError, SampleError
+from model.training._groups import Ranks
 from model.training.family import as_family
-from model.training.launch.ranks import Ranks
 from model.training.reports.metrics import SigmaBuckets, with_progress
 from model.training.run_file.config import ComputeConfig, StageConfig
 from model.training.step.encoding import sigma_at

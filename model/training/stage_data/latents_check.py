@@ -9,9 +9,10 @@ import numpy as np
 import torch
 
 from curation.dataset.shard_summary import FROM_SHARDS
+from model._autoencoder import Autoencoder
 from model.data.buckets import Bucket
 from model.data.decode import CannotRead
-from model.data.latents import Autoencoder, autoencoder_hash, posterior, read_latents
+from model.data.latents import autoencoder_hash, posterior, read_latents
 from model.data.sample import TrainingSample, signed
 from model.data.shards import DataError, member_of
 from model.data.table import SampleTable

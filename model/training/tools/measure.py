@@ -23,12 +23,14 @@ import torch
 import torch.distributed as dist
 
 from model.data.loader import load_batches
+from model.training._checks import stage_folder
+from model.training._groups import Ranks
 from model.training._output import file_sizes, output_folder, remove_empty_folders, remove_files, write_file
 from model.training.family import Family, starting_point
-from model.training.launch.ranks import Ranks, process_group
+from model.training.launch.ranks import process_group
 from model.training.reports.feeding import sample_cost
 from model.training.reports.metrics import peak_memory
-from model.training.run import prepare, stage_folder
+from model.training.run import prepare
 from model.training.run_file.config import TrainConfig, data_of
 from model.training.stage import StageTrainer
 from model.training.step.hardware import Hardware

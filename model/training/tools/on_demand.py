@@ -8,11 +8,12 @@ from pathlib import Path
 
 import torch
 
-from model.training.checkpoints.checkpoint import best_step, steps_in
-from model.training.checkpoints.results import load_result
-from model.training.export import MODEL, export_stage
+from model.training._checks import stage_folder
+from model.training.checkpoints.manifest import best_step, steps_in
+from model.training.checkpoints.results import MODEL, load_result
+from model.training.export import export_stage
 from model.training.launch.ranks import process_group
-from model.training.run import prepare, stage_folder
+from model.training.run import prepare
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError, stage_called
 

@@ -21,9 +21,9 @@ from model.data.decode import open_picture, whole_frame
 from model.data.origins import note_in_datasets
 from model.data.sample import TrainingSample, signed
 from model.data.shards import MEDIA, member_of
+from model.training._checks import checked_data
 from model.training.family import Family, starting_point
 from model.training.reports.metrics import with_progress
-from model.training.run import checked_data
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.validation import psnr

@@ -15,6 +15,7 @@ import torch
 
 from curation.dataset.storage import Storage
 from curation.runs.steps import STEPS, saved_steps, step_folder
+from model.training._checks import stage_folder
 from model.training._output import Folder, is_there
 from model.training.checkpoints.manifest import (
     MANIFEST,
@@ -27,7 +28,6 @@ from model.training.checkpoints.manifest import (
 )
 from model.training.checkpoints.model_files import weight_settings
 from model.training.checkpoints.results import LORA, MODEL, UNFINISHED, kind_of, trained_as
-from model.training.run import stage_folder
 from model.training.run_file.config import StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError, load_config
 from model.training.tools.on_demand import export_checkpoint

@@ -12,11 +12,12 @@ from curation.plural import agreeing, plural
 from model._device import available_memory, default_device
 from model.data.shards import DataError
 from model.training._adapters import add_adapters
+from model.training._checks import check_trainable, checked_data, checked_layout, stage_folder
 from model.training.family import Family, starting_point
 from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.metrics import peak_tflops
 from model.training.reports.weights_and_biases import check_wandb
-from model.training.run import NO_HELD_OUT_LOSS, check_trainable, checked_data, checked_layout, stage_folder
+from model.training.run import NO_HELD_OUT_LOSS
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError, check_ranks
 from model.training.step.hardware import H100_TFLOPS, Hardware, even_nodes

@@ -21,11 +21,12 @@ from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.reasons import DROPPED_BY_HAND, OCCASIONAL
 from curation.stored_records import parse_record
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.decisions.files import DecisionPart, decision_parts, read_decision, saved_name
+from pipelines.catalog.decisions._parts import DecisionPart
+from pipelines.catalog.decisions.files import decision_parts, read_decision, saved_name
 from pipelines.catalog.decisions.interval import estimate
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
 from pipelines.catalog.rows.journal import AUDIT, CORRECTING, Change, Edits, counted
-from pipelines.catalog.rows.parts import over_parts
+from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.words.reasons import reason_words
 

@@ -17,8 +17,9 @@ from curation.decisions.by_part import most_first
 from curation.decisions.reasons import KEPT_BY_HAND
 from curation.decisions.score_table import connect, text
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import DecisionPart, parts_in_sql, record_and_parts
-from pipelines.catalog.rows.parts import over_parts
+from pipelines.catalog.decisions._parts import DecisionPart
+from pipelines.catalog.decisions.files import parts_in_sql, record_and_parts
+from pipelines.catalog.tables.tasks import over_parts
 
 UNSAVED = "unsaved rules"
 """Stands for a decision that nobody has saved; no decision can have this name."""

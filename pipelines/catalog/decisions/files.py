@@ -27,6 +27,7 @@ import pyarrow.parquet as pq
 import yaml
 
 from curation.data_files import read_yaml
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.schema import BY_HAND
 from curation.dataset.video_identity import VIDEO_COLUMNS
 from curation.decisions import decide as decisions
@@ -36,7 +37,7 @@ from curation.decisions.choices import choices_of, merged
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
-from curation.decisions.score_table import SchemaError, text
+from curation.decisions.score_table import text
 from curation.decisions.split import COLUMN
 from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset

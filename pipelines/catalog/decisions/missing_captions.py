@@ -4,7 +4,7 @@ import shlex
 
 from curation.advice import Advised
 from curation.data_files import read_yaml
-from curation.dataset.schema import CAPTIONS
+from curation.scorers.captions.kinds import CAPTIONS
 from curation.weights.implementations import PROFILES
 from pipelines.catalog.dataset import Dataset
 

@@ -22,7 +22,7 @@ from curation.decisions.reasons import Bound, Reason, columns_read, reasons
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, DecisionPart, Entry, fraction_of, part_rows, write_rows
 from pipelines.catalog.decisions.files import decision_parts, store
-from pipelines.catalog.rows.parts import over_parts
+from pipelines.catalog.tables.tasks import over_parts
 
 
 def saved_rows(dataset: Dataset, name: str, clip_ids: pa.Array) -> pa.Table:

@@ -9,7 +9,8 @@ from typing import Any
 from curation.dataset.store_cache import as_listed
 from curation.moved import former
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.queries.snapshot import Snapshot, current_files
+from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.queries.stamps import current_files
 from pipelines.catalog.rows.journal import Edits
 
 __getattr__ = former(__name__, "pipelines._released.sample")

@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from curation.dataset.column_reader import without_halves
 from curation.decisions.columns import DERIVED
-from curation.decisions.score_table import nullable
+from curation.decisions.score_columns import nullable
 from curation.moved import former
 from curation.scorers.captions.kinds import EDITED
 from curation.scorers.transcript import words

@@ -11,8 +11,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.large_columns import reordered
-from curation.decisions.by_part import ClipSet, Scores
+from curation.decisions.by_part import Scores
 from curation.decisions.clip_ids import places_of_ids
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores
 from pipelines.catalog.dataset import DatasetError
 

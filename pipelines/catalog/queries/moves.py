@@ -6,7 +6,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.decisions.by_part import ClipSet
+from curation.decisions.clip_set import ClipSet
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
 from pipelines.catalog.queries.parted_scores import PartedScores
 

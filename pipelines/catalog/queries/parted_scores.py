@@ -14,8 +14,10 @@ import pyarrow as pa
 
 from curation.dataset.schema import CLIPS, Score
 from curation.dataset.store_cache import SMALL_BYTES, as_listed
-from curation.decisions.by_part import EMBEDDINGS, ClipSet, Scores
+from curation.decisions.by_part import EMBEDDINGS, Scores
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores, score_of
+from curation.decisions.results import digest_of
 from pipelines.catalog.dataset import Dataset, DatasetError, is_segment
 from pipelines.catalog.decisions.sets import read_set
 from pipelines.catalog.queries.database import Database
@@ -23,7 +25,8 @@ from pipelines.catalog.queries.stamps import Stamps, readable, table_files
 from pipelines.catalog.rows import part_cache
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.part_cache import PartCache
-from pipelines.catalog.rows.parts import ClipPart, clip_parts, is_large, joined_parts, over_parts
+from pipelines.catalog.rows.parts import ClipPart, clip_parts, is_large, joined_parts
+from pipelines.catalog.tables.tasks import over_parts
 
 _T = TypeVar("_T")
 _LIVE_SOURCES = "sources/part-live-"
@@ -158,7 +161,7 @@ class PartedScores(Scores):
         storage, stores = self._dataset.storage, is_large(self._dataset)
         files = self.clip_files or [ClipPart(storage.uri, "", CLIPS)]
         extra_columns = pa.schema(list(files[0].schema)[len(CLIPS) :]).serialize().to_pybytes()
-        state_of = part_cache.state_of if stores else part_cache.digest_of
+        state_of = part_cache.state_of if stores else digest_of
         states = self.states = list[str]()
         for file in files:
             stamps = [(name, self._stamp(name)) for name in file.names if name]
@@ -168,7 +171,7 @@ class PartedScores(Scores):
         if stores:
             part_cache.sweep(storage, {whole, *states})
         self.results = PartCache(storage.uri, whole, stores=stores)
-        self._schema_cache = PartCache(storage.uri, part_cache.digest_of(extra_columns), stores=False)
+        self._schema_cache = PartCache(storage.uri, digest_of(extra_columns), stores=False)
         self._caches = [PartCache(storage.uri, state, stores=stores) for state in states]
         self._parts = list(map(self._held_if_small, files, self._caches))
         in_place = [f"clips/{part.name}" for part in self._parts if not isinstance(part, _HeldPart)]
@@ -242,7 +245,7 @@ class PartedScores(Scores):
             block = super().gathered(relation, function, *arguments, step=step, columns=columns)
         else:
             tables = self.map(function, *arguments, step=step, columns=columns)
-            block = self._database.on_disk(relation, tables, part_cache.digest_of(function, arguments))
+            block = self._database.on_disk(relation, tables, digest_of(function, arguments))
         with block:
             yield
 

@@ -6,7 +6,7 @@ from tempfile import TemporaryDirectory
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import ClipSet
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores
 from pipelines.catalog.decisions.files import DecisionPart, parts_in_sql
 from pipelines.catalog.queries.parted_scores import PartedScores

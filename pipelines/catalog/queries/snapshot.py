@@ -17,15 +17,9 @@ import pyarrow as pa
 
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.decisions.sets import read_set
-from pipelines.catalog.queries.local_tables import ClipTable as ClipTable
-from pipelines.catalog.queries.local_tables import LocalTables
-from pipelines.catalog.queries.local_tables import join_edits as join_edits
+from pipelines.catalog.queries.local_tables import ClipTable, LocalTables, join_edits
 from pipelines.catalog.queries.parted_scores import PartedScores
-from pipelines.catalog.queries.stamps import CORRECTIONS
-from pipelines.catalog.queries.stamps import Stamps as Stamps
-from pipelines.catalog.queries.stamps import current_files as current_files
-from pipelines.catalog.queries.stamps import readable as readable
-from pipelines.catalog.queries.stamps import table_files as table_files
+from pipelines.catalog.queries.stamps import CORRECTIONS, current_files
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import clip_parts
 

@@ -7,7 +7,7 @@ from typing import Any
 import duckdb
 import pyarrow as pa
 
-from curation.decisions.score_table import SchemaError
+from curation.dataset.column_reader import SchemaError
 from pipelines.catalog.dataset import COMPACTION, NEXT, Dataset
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.read import raise_if_damaged

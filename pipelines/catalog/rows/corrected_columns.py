@@ -9,8 +9,8 @@ from typing import Any
 
 import pyarrow as pa
 
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import Dataset
 
 NAME = "columns.parquet"

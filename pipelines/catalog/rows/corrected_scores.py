@@ -11,8 +11,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.score_table import SchemaError
 from pipelines.catalog.dataset import Dataset
 
 NAME = "scores.parquet"

@@ -21,8 +21,8 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.score_table import SchemaError
 from curation.scorers.captions.kinds import EDITED
 from curation.scorers.transcript import words
 from pipelines.catalog.dataset import Dataset

@@ -26,10 +26,7 @@ from pipelines.catalog.rows.corrected_rows import CorrectedRows, Row
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.local_files import current_source_files
 from pipelines.catalog.tables.read import read_batches
-from pipelines.catalog.tables.tasks import Show as Show
-from pipelines.catalog.tables.tasks import over_parts as over_parts
-from pipelines.catalog.tables.tasks import show_step as show_step
-from pipelines.catalog.tables.tasks import showing as showing
+from pipelines.catalog.tables.tasks import over_parts
 
 SMALL_FILES = 8
 """A table with up to so many compacted files, a million rows, has its decisions in one file each, and no cache."""

@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from curation.dataset.segment import ADDED_INDEX
 from curation.dataset.storage import Storage
-from pipelines.catalog.dataset import is_compacted as is_compacted
+from pipelines.catalog.dataset import is_compacted
 from pipelines.catalog.tables.read import read_batches
 
 

@@ -14,7 +14,8 @@ from typing import NamedTuple
 import duckdb
 import pyarrow as pa
 
-from pipelines.catalog.tables.files import file_name, file_number, is_compacted, next_number
+from pipelines.catalog.dataset import is_compacted
+from pipelines.catalog.tables.files import file_name, file_number, next_number
 from pipelines.catalog.tables.spill import number
 
 _OVERFULL = 1.25  # of a file's usual rows; a sorted table is divided anew only after it has grown by a quarter

@@ -7,8 +7,7 @@ from typing import Any, Literal
 
 from curation.clips.clean_range import CleanRange
 from curation.clips.clip import Stretch
-from curation.clips.correction import correction_of
-from curation.clips.correction import stored_parts as stored_parts
+from curation.clips.correction import correction_of, stored_parts
 from curation.clips.delivery import plan_delivery
 from curation.dataset.media import missing
 from curation.dataset.segment import PRUNED

@@ -16,7 +16,8 @@ import pyarrow.parquet as pq
 from curation.dataset.footers import checked_chunks
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.rows.parts import SMALL_FILES, over_parts
+from pipelines.catalog.rows.parts import SMALL_FILES
+from pipelines.catalog.tables.tasks import over_parts
 from pipelines.changes.merging._columns import NEAR_COLUMNS, scores_in
 from pipelines.changes.merging._members import Member, reading
 

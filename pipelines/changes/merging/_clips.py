@@ -17,18 +17,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.column_reader import ColumnReader, naming_damage
+from curation.dataset.column_reader import ColumnReader, check_version, naming_damage
 from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.segment import PRUNED
 from curation.dataset.storage import TEMPORARY_PREFIX, Storage
-from curation.decisions.score_table import check_version
 from curation.weights.versions import full_version
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.rows.parts import Show
 from pipelines.catalog.tables.commit import finish_compaction, stage_file
 from pipelines.catalog.tables.files import names_after
-from pipelines.catalog.tables.tasks import wide_tasks
+from pipelines.catalog.tables.tasks import Show, wide_tasks
 from pipelines.changes.merging._additions import File, Files, additions, described
 from pipelines.changes.merging._columns import Combiner, common_schema, replaced, scores_in
 from pipelines.changes.merging._members import Member, reading

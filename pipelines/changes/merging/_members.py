@@ -12,7 +12,7 @@ from curation.dataset.storage import Storage
 from curation.fetch.location import local_uri
 from curation.plural import plural
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.queries.snapshot import Stamps, table_files
+from pipelines.catalog.queries.stamps import Stamps, table_files
 from pipelines.catalog.words.formatting import some_of
 from pipelines.changes.removal.parts import JOURNAL
 from pipelines.errors import Refused

@@ -14,18 +14,19 @@ from functools import partial
 from itertools import product
 
 from curation.dataset import attempts
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.entries import CAPTION
 from curation.dataset.parts import NAME, Parts, read_parts, write_parts
 from curation.dataset.storage import DESKTOP_FILES, TEMPORARY_PREFIX, Storage
 from curation.decisions.rules import RulesError
-from curation.decisions.score_table import SchemaError
 from curation.fetch.location import local_uri
 from curation.fetch.store_urls import distinct
 from curation.plural import plural
 from curation.weights.versions import REVISED, have_one_scale, second_version
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.queries.snapshot import table_files
+from pipelines.catalog.queries.stamps import table_files
 from pipelines.catalog.tables.change import Change
+from pipelines.catalog.tables.commit import finish_compaction, replace_tables
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.catalog.tables.unfinished import JOB, MERGE
 from pipelines.catalog.words.formatting import some_of
@@ -41,10 +42,9 @@ from pipelines.errors import Refused
 from pipelines.inputs.removed import NAME as REMOVED
 from pipelines.inputs.removed import add_removed, read_removed
 from pipelines.job import closing
-from pipelines.job.curate import written
+from pipelines.job.curate import deferred, written
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.output import job_transaction
-from pipelines.job.second_pass import deferred
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job, Show
 from pipelines.search import front as search
@@ -52,7 +52,7 @@ from pipelines.search.examples import copy_files
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import resolve
 from pipelines.spec.concepts import with_concepts_of
-from pipelines.store.commit import compact, finish_compaction, replace_tables
+from pipelines.store.commit import compact
 from pipelines.store.dependents import register
 from pipelines.store.duplicates import near_duplicates_of
 

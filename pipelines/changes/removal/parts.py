@@ -11,10 +11,10 @@ from curation.dataset.parts import Parts, read_parts
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.tables.change import Change, FileContents, unchanged
+from pipelines.catalog.tables.change import Change, Complete, FileContents, unchanged
 from pipelines.catalog.tables.unfinished import REMOVAL
 from pipelines.inputs.removed import COLUMNS, Removed, is_removed
-from pipelines.store.commit import Complete, compact
+from pipelines.store.commit import compact
 from pipelines.store.dependents import Dependent, media_in_use, register
 from pipelines.store.small_sources import LOCATION_COLUMNS, with_new_locations
 

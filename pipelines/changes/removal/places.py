@@ -16,7 +16,8 @@ from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.catalog.rows.journal import forget
-from pipelines.catalog.tables.change import Change, unchanged
+from pipelines.catalog.tables.change import Change, Complete, unchanged
+from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.catalog.transaction import transaction
 from pipelines.changes.removal import _copies, decisions, shards
 from pipelines.changes.removal._takedown import Takedown, Trace
@@ -28,15 +29,15 @@ from pipelines.choices.review import marks
 from pipelines.export.shards.card import exported_clips, renew_card
 from pipelines.inputs.removed import NAME as REMOVED
 from pipelines.inputs.removed import identities
+from pipelines.inputs.upload_captions import FOLDER as UPLOADS
 from pipelines.inputs.upload_captions import UploadedCaptions
-from pipelines.inputs.uploads import FOLDER as UPLOADS
 from pipelines.inputs.uploads import delete_uploads, upload_name, uploads_with_content
 from pipelines.search.examples import image_answers
 from pipelines.search.index import update_index
 from pipelines.search.user_cache import delete_cached
 from pipelines.spec import SpecError
 from pipelines.spec.changes import resolve
-from pipelines.store.commit import Complete, compact, finish_compaction
+from pipelines.store.commit import compact
 from pipelines.store.duplicates import near_duplicates_of
 from pipelines.store.lookups import RowsByFile
 

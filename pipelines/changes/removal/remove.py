@@ -24,8 +24,7 @@ from pipelines.changes.own_media import copying_media
 from pipelines.changes.removal import decisions
 from pipelines.changes.removal._takedown import Takedown
 from pipelines.changes.removal.media import Show
-from pipelines.changes.removal.parts import JOURNAL as JOURNAL
-from pipelines.changes.removal.parts import follow_parts, parts_holding, stranded_clips, uris_of
+from pipelines.changes.removal.parts import JOURNAL, follow_parts, parts_holding, stranded_clips, uris_of
 from pipelines.changes.removal.places import clear_places
 from pipelines.changes.removal.plan import Deletion, Planner, Removal, plan_removal, planning
 from pipelines.choices.clip_changes import changing

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple, Self
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.column_reader import SchemaError, check_version
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.score_table import SchemaError, check_version
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.transaction import transaction
 from pipelines.choices.footage.rule import Choice, VideoChoices

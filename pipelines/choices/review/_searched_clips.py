@@ -11,8 +11,9 @@ from curation.clips.correction import CORRECTION, PART
 from curation.clips.mask import MASKED_FROM, OVERLAY_BOXES
 from curation.decisions.clip_ids import id_numbers
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.rows.parts import ClipPart, clip_parts, over_parts
+from pipelines.catalog.rows.parts import ClipPart, clip_parts
 from pipelines.catalog.tables.spill import insert, spilling
+from pipelines.catalog.tables.tasks import over_parts
 
 Row = Mapping[str, Any]
 

@@ -11,8 +11,9 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.schema import BY_HAND
-from curation.decisions.by_part import ClipSet, Scores, as_set, at_places, select_clips
+from curation.decisions.by_part import Scores, as_set, at_places, select_clips
 from curation.decisions.clip_ids import with_ids
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import WITHOUT_COLUMN, Column
 from curation.decisions.decide import Marked, judge
 from curation.decisions.part_scores import PartScores

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from pydantic import BaseModel
 
-from curation.dataset.schema import CAPTIONS
+from curation.scorers.captions.kinds import CAPTIONS
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.spec.changes import job_models
 from pipelines.trainers.all import TRAINERS

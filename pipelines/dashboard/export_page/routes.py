@@ -12,9 +12,9 @@ from fastapi.responses import HTMLResponse, Response
 from pydantic import BaseModel
 
 from curation.advice import split_advice
-from curation.dataset.schema import CAPTIONS
 from curation.dataset.storage import Storage
 from curation.errors import CannotDecode
+from curation.scorers.captions.kinds import CAPTIONS
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.dashboard._archive import tar_of
 from pipelines.dashboard._browse_routes import _check_may_change

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlencode
 
-from curation.dataset.schema import clip_caption
+from curation.dataset.column_reader import SchemaError
 from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.crop import limit_of
-from curation.decisions.score_table import SchemaError
 from curation.runs.curves import whole_lines
 from curation.runs.files import batches_file
+from curation.scorers.captions.kinds import clip_caption
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.words import display

@@ -7,12 +7,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.shard_listing import FILE, Listing, entries, inside
 from curation.dataset.versions import Versions
 from curation.decisions.crop import repairs_of
 from curation.decisions.rules import read_share
 from curation.decisions.sampling_rules import SPLIT
-from curation.decisions.score_table import SchemaError
 from curation.decisions.split import VALIDATION
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision, read_rows

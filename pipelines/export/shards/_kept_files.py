@@ -23,8 +23,9 @@ from curation.decisions.stale import count_stale
 from curation.scorers.captions.scorer import ORIGINALS
 from curation.scratch import writing_scratch
 from pipelines.catalog.decisions.files import DecisionPart
-from pipelines.catalog.queries.snapshot import join_edits
-from pipelines.catalog.rows.parts import ClipPart, over_parts
+from pipelines.catalog.queries.local_tables import join_edits
+from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.tables.tasks import over_parts
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._samples import RELATIVE
 from pipelines.export.shards._survey import Survey

@@ -28,8 +28,9 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name, decision_parts, read_decision
 from pipelines.catalog.decisions.splits import splits_of
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.snapshot import readable
-from pipelines.catalog.rows.parts import clip_parts, is_large, over_parts
+from pipelines.catalog.queries.stamps import readable
+from pipelines.catalog.rows.parts import clip_parts, is_large
+from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.export.kept import check_none_gone, secrets_warning
 from pipelines.export.shards._contents import Contents

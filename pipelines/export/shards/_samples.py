@@ -22,8 +22,8 @@ from curation.clips.delivery import (
     plan_delivery,
 )
 from curation.clips.mask import MASK, MaskBox, mask_data
-from curation.dataset import schema
 from curation.dataset.plain_text import without_controls
+from curation.scorers.captions.kinds import clip_caption
 from curation.scorers.captions.scorer import ORIGINALS
 from curation.url_secrets import without_secrets
 from pipelines.catalog.rows.corrected_times import delivered_columns
@@ -126,7 +126,7 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
                 for key, value in row.items()
                 if key not in NOT_IN_JSON and not isinstance(value, bytes)
             } | {"decision": format.decision}
-            caption = without_secrets(without_controls(schema.clip_caption(row) or ""))
+            caption = without_secrets(without_controls(clip_caption(row) or ""))
             yield Sample(row, _as_json(meta), caption.encode(), delivery, shard, stored)
 
 

@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 from curation.clips.delivery import COLUMNS
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
-from pipelines.catalog.rows.parts import show_step
+from pipelines.catalog.tables.tasks import show_step
 from pipelines.export.shards._encoded import encoding_key, find_encoded
 from pipelines.export.shards._kept_files import KeptPart, connected
 from pipelines.export.shards._samples import POINTERS, EncodedCopy, Sample, SampleFormat, delivered, samples

@@ -18,10 +18,11 @@ import pyarrow.compute as pc
 import yaml
 
 from curation.clips.mask import MASK
-from curation.dataset.schema import BY_HAND, SOURCE_TYPE, scores_of
+from curation.dataset.schema import BY_HAND, scores_of
 from curation.dataset.storage import Storage
 from curation.decisions.crop import masks_overlays
 from curation.decisions.split import SPLITS, TRAIN
+from curation.fetch.content_credentials import SOURCE_TYPE
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.audit import Audit, audit_lines

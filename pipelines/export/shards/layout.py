@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
-from pipelines.catalog.rows.parts import over_parts
+from pipelines.catalog.tables.tasks import over_parts
 from pipelines.export.shards._samples import Sample
 
 LAYOUTS = ("auto", "sorted", "append")

@@ -8,7 +8,7 @@ import pyarrow.parquet as pq
 from curation.dataset import shard_summary
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
-from pipelines.catalog.rows.parts import over_parts
+from pipelines.catalog.tables.tasks import over_parts
 
 _READ = (*shard_summary.FACTS.names, "clip_id", "mp4_size", "txt_size", "motion_coarse")
 

@@ -62,14 +62,11 @@ from curation.moved import former
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.decisions.files import check_name, read_decision
 from pipelines.catalog.outputs import as_owner_of_export, removals
-from pipelines.catalog.tables.media import MediaChanged as MediaChanged
-from pipelines.catalog.tables.media import clip_media as clip_media
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.export.limits import rendering_limits
 from pipelines.export.shards._loader_config import OVERRIDE
 from pipelines.export.shards._plans import Plans, folder_of
 from pipelines.export.shards._samples import RELATIVE, SampleFormat
-from pipelines.export.shards._shard import INDEX as INDEX
 from pipelines.export.shards._shard import preserve_if_needed, write_shard
 from pipelines.export.shards._survey import Survey
 from pipelines.export.shards.card import NAMES as CARDS

@@ -16,15 +16,15 @@ from typing import NamedTuple, Self
 from ray.exceptions import RayError, RayTaskError
 
 from curation.cluster.health_record import TASKS, Fault, HealthRecord, Scope
+from curation.cluster.nodes import Finding, RayNode
 from curation.cluster.view import ask_node, live_nodes, this_node
 from curation.dataset.attempts import ACTORS
 from curation.dataset.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.job.cluster.claims import Claims, placement_groups
 from pipelines.job.resources.groups import divide
-from pipelines.job.resources.nodes import RayNode
 from pipelines.job.resources.share import Claim, Need, Share
-from workers.node_check import Finding, Needs, check_node, code_digest, container_of, input_problem, marked
+from workers.node_check import Needs, check_node, code_digest, container_of, input_problem, marked
 from workers.tasks import Trust
 
 ANSWER_S = 120.0

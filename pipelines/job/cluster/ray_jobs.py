@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 PACKAGES = ("clipmill", "curation", "workers", "pipelines", "model")
 DEFAULT_ADDRESS = "http://127.0.0.1:8265"
-_CLIPMILL = "exec python -P -m pipelines.cli"  # not from the current folder; a name that all releases know
+_CLIPMILL = "exec python -P -m pipelines.commands.main"  # not from the current folder
 _CURATE = f"{_CLIPMILL} curate"
 _SAMPLER = "model.commands.sample_pair"
 _NOBODY = "nobody answers there; `clipmill cluster` starts Ray on this machine"

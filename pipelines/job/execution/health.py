@@ -12,8 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from curation.cluster.health_record import ALL_STAGES, LOSS_COUNTS_S, UNSTABLE_AT, Fault, HealthRecord, Scope
-from pipelines.job.resources.nodes import RayNode
-from workers.node_check import Finding
+from curation.cluster.nodes import Finding, RayNode
 
 _RESTART_AT, _SET_ASIDE_AT = 2.0, 4.0  # blames. A success halves them, so a flaky server gets no node set aside
 _RECENT = 5  # a place is proven if one of its last results was a success

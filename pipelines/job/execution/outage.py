@@ -10,7 +10,7 @@ from curation.plural import plural
 from curation.url_secrets import without_secrets
 from pipelines.errors import JobFailed
 from pipelines.job.execution.executor import Event
-from pipelines.spec import Resources
+from pipelines.spec.sections import Resources
 from workers.node_check import container_of, input_problem
 
 _OUTSIDE = ("fetch_failed", "unreadable", "missing", "private", "internal_error")

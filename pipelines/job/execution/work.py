@@ -7,12 +7,13 @@ from dataclasses import replace
 from typing import Any
 
 from curation.dataset import segment_copies
+from curation.dataset.quantities import write_bytes
 from curation.plural import plural
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task, given_by
 from pipelines.job.execution.workplace import Work
-from pipelines.spec import Resources, Spec
-from pipelines.spec.units import write_bytes
+from pipelines.spec import Spec
+from pipelines.spec.sections import Resources
 from workers.source import SourceActor
 from workers.stored import ScoreWriterActor, StoredClipActor
 from workers.writer import WriterActor

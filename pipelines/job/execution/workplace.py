@@ -17,8 +17,8 @@ from curation.decisions.rules import Rule
 from curation.machine import total_memory, workers_in_memory
 from curation.plural import plural
 from curation.scorers.base import BuiltIn
-from curation.scoring.plan import SOURCE, Task, by_stage, uses
-from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
+from curation.scoring.plan import Task, by_stage, uses
+from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE
 from curation.weights.implementations import LOCAL_CAPTIONER
 from curation.weights.published import TRANSNETV2
 from pipelines.catalog.dataset import Dataset

@@ -10,7 +10,8 @@ from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import Task, by_stage
 from curation.weights.implementations import LOCAL_CAPTIONER
 from pipelines.job.resources.placement import Footprint
-from pipelines.spec import Resources, Spec, TextStage, Workers
+from pipelines.spec import Spec
+from pipelines.spec.sections import Resources, TextStage, Workers
 
 _CONTEXT_GB = 0.5  # of CUDA, in each process
 

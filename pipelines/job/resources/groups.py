@@ -8,7 +8,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from pipelines.job.resources.nodes import RayNode, largest, total
+from curation.cluster.nodes import RayNode
+from pipelines.job.resources.nodes import largest, total
 from pipelines.job.resources.share import Claim, Need, Share, shares
 
 Bundles = Sequence[Mapping[str, float]]

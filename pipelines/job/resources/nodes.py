@@ -11,8 +11,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from curation.cluster.nodes import RayNode as RayNode
-
 MOST_CPUS, MOST_GPUS = "clipmill_most_cpus", "clipmill_most_gpus"
 
 

@@ -14,7 +14,7 @@ from curation.decisions.source_table import COSTS
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.status.live import Progress
 from pipelines.report.usage import Usage
-from pipelines.store.commit import job_name as job_name
+from pipelines.store.commit import job_name
 
 _AGAIN_S = 1.0  # Ray forgets a gauge that was not set again within two of its reports, which are 10 s apart
 

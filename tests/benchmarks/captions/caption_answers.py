@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from curation.scorers.captions.answers.check import checked
-from curation.scorers.captions.caption_flaws import Written
+from curation.scorers.captions.answers.written import Written
 from curation.scorers.captions.prompts import presets
 from tests.benchmarks.harness import new_parser
 

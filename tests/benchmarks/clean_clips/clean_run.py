@@ -24,12 +24,12 @@ from tests.benchmarks.harness import new_parser, of_command, of_decoding
 
 HD_PX = 720  # short side
 _LONGEST_CLIP_S = 21
-# Only released names, so that it runs in any checkout.
+# Runs in the checkout that is measured.
 _CUTS = """
 import json, sys
 from pathlib import Path
 from curation.cuts import detector
-from curation.film.probe import probe
+from curation.video.probe import probe
 finder, found = detector("cascade"), {}
 for path in sys.argv[1:]:
     info = probe(Path(path))

@@ -17,7 +17,7 @@ from typing import NamedTuple
 import av
 import numpy as np
 
-from curation.scorers.flaws.playback import time_flaws
+from curation.scorers.flaws.in_time import time_flaws
 from curation.scorers.flaws.ranges import runs_of
 from curation.video.frames import FilmFrames
 from curation.video.luma import ClipLuma

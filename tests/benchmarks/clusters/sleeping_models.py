@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.segment import Segment
 from curation.scoring.column import Column
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.scorer import Scorer
 from workers.wire import message, messages, pack, unpack
 

@@ -14,10 +14,13 @@ from typing import Any
 import click
 import numpy as np
 
-from curation.clips import MODES, Clip, Plan, cut_clips, plan
+from curation.clips.clip import MODES, Clip
+from curation.clips.cut import cut_clips
 from curation.clips.encode import X264_OPTIONS, X264_PARAMS
+from curation.clips.plan import Plan, plan
 from curation.cuts.cut import Cut
-from curation.video.probe import VideoInfo, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from tests.benchmarks.harness import Cost, timed
 from tests.media import Join, Labels, Shot, make_film
 

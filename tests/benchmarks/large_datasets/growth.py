@@ -26,14 +26,15 @@ import numpy as np
 import psutil
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.dataset.segment import FinishedClip, Segment, write_segment
+from curation.dataset.segment import Segment, write_segment
+from curation.scoring.finished_clip import FinishedClip
 from curation.video.probe import probe
 from model.data.shards import find_shards, open_shard
 from pipelines.catalog.dataset import Dataset, _schema_of
 from pipelines.catalog.tables import _clip_files
 from pipelines.export.shards import write as export
 from pipelines.job import closing
-from pipelines.job.preflight import open_output
+from pipelines.job.output import open_output
 from pipelines.job.status.live import Progress
 from pipelines.job.steps import Job
 from pipelines.search.front import update_index

@@ -36,7 +36,7 @@ from pipelines.catalog.tables import _clip_files
 from pipelines.changes.merging import merge
 from pipelines.export.shards.write import export
 from pipelines.job import closing
-from pipelines.job.preflight import open_output
+from pipelines.job.output import open_output
 from pipelines.job.status.live import Progress
 from pipelines.job.steps import Job
 from pipelines.selection.clips import open_clips

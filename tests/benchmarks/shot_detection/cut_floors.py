@@ -12,7 +12,8 @@ from pathlib import Path
 import numpy as np
 
 from curation.video.decode import Skip, decode
-from curation.video.probe import VideoInfo, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from tests.benchmarks.shot_detection.cut_scoring import Span
 
 

@@ -28,7 +28,7 @@ from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.scorers.duplicates import signature
-from curation.scorers.duplicates.fingerprint import SIZE
+from curation.scorers.duplicates.fingerprint_format import SIZE
 from pipelines.catalog.dataset import Dataset
 from pipelines.store.commit import ROWS_PER_FILE, compact
 from pipelines.store.duplicates import _find

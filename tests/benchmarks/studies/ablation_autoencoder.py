@@ -10,7 +10,7 @@ import numpy as np
 import torch
 
 from curation.weights.compat import ensure_torchvision
-from model.conditioning.latents import Autoencoder
+from model._autoencoder import Autoencoder
 from model.video_io import from_bytes, to_bytes
 
 _CHANNELS = (16, 32, 48)  # three levels: latents have a quarter of the height and width

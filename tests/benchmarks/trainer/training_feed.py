@@ -30,13 +30,15 @@ from model.data.decode import pick_frames
 from model.data.latents import posterior
 from model.data.loader import load_batches
 from model.data.randomness import Purpose
+from model.data.sample import signed
 from model.data.shards import member_of
 from model.data.transfer import SharedSlots
-from model.families.svd.encode import Encoder, frozen, signed
+from model.families.svd.encode import Encoder
 from model.families.svd.starting_point import _autoencoder
 from model.training.run_file.config import DataConfig, ModelConfig, StageConfig
 from model.training.run_file.presets import preset
 from model.training.stage_data.samples import StageData, stage_data
+from model.training.step.encoding import frozen
 from model.training.validation import psnr
 from tests.benchmarks.harness import new_parser, print_table
 

@@ -43,7 +43,7 @@ from model.families.svd.workload import Workload
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks import VideoModel
 from model.tasks.description import published_image_to_video
-from model.training.launch.ranks import Ranks
+from model.training._groups import Ranks
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import parse_config
 from model.training.stage import StageTrainer

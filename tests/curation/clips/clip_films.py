@@ -7,7 +7,7 @@ from fractions import Fraction
 from pathlib import Path
 
 from curation.cuts.cut import Cut
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 from tests.media import Join, Labels, Shot, make_film
 
 SHOTS = [Shot("bikes.1", 40), Shot("bunny", 45, start=20), Shot("bikes.3", 35)]

@@ -9,8 +9,8 @@ from pathlib import Path
 import av
 import numpy as np
 
-from curation.clips import Clip, ClipFailure, ClipSpan
-from curation.video.probe import VideoInfo
+from curation.clips.clip import Clip, ClipFailure, ClipSpan
+from curation.video.info import VideoInfo
 
 
 def span(info: VideoInfo, start: int, end: int, shot: int = 0) -> ClipSpan:

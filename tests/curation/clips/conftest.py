@@ -3,7 +3,8 @@
 import pytest
 
 from curation.cuts.cut import Cut
-from curation.video.probe import VideoInfo, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from tests.curation.clips.clip_films import FILMS, Made, as_cut
 
 

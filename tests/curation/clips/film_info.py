@@ -4,7 +4,7 @@ from fractions import Fraction
 
 import numpy as np
 
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 
 
 def film(steps: list[int], keys: list[int], *, rank: list[int] | None = None, start: int = 0) -> VideoInfo:

@@ -9,8 +9,11 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips import MODES, Clip, ClipFailure, Mode, cut_clips, plan
-from curation.video.probe import VideoInfo, probe
+from curation.clips.clip import MODES, Clip, ClipFailure, Mode
+from curation.clips.cut import cut_clips
+from curation.clips.plan import plan
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from tests.curation.clips.clip_films import FILMS, Made, as_cut
 from tests.curation.clips.clip_proof import frames_by_pts, prove_all, span
 from tests.media import film

@@ -11,7 +11,8 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips import Clip, ClipFailure, Mode, cut_clips
+from curation.clips.clip import Clip, ClipFailure, Mode
+from curation.clips.cut import cut_clips
 from curation.clips.encode import PieceEncoder
 from curation.dataset.segment import Segment
 from curation.source import SourceReport, SourceSettings, SourceStage

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from curation.clips import plan
+from curation.clips.plan import plan
 from curation.cuts.cut import Cut
-from curation.video.probe import VideoInfo
+from curation.video.info import VideoInfo
 from tests.curation.clips.film_info import film
 from tests.examples import examples
 

@@ -18,9 +18,11 @@ import numpy as np
 import pytest
 from playwright.sync_api import Browser
 
-from curation.clips import Clip, cut_clips
+from curation.clips.clip import Clip
+from curation.clips.cut import cut_clips
 from curation.clips.render import render
-from curation.video.probe import VideoInfo, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from tests.curation.clips.clip_proof import span
 from tests.curation.clips.deliveries import delivery_of
 from tests.media import Shot, make_film

@@ -6,8 +6,8 @@ from fractions import Fraction
 import av
 import numpy as np
 import pytest
-from curation.clips.retime import retimed
 
+from curation._released.retime import retimed
 from curation.clips.clip import Stretch
 from curation.errors import CannotDecode
 

@@ -10,9 +10,12 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips import Clip, Mode, assemble, cut_clips
+from curation.clips import assemble
+from curation.clips.clip import Clip, Mode
+from curation.clips.cut import cut_clips
 from curation.clips.sound import SoundReader
-from curation.video.probe import VideoInfo, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from tests.curation.clips.clip_films import SIZE
 from tests.curation.clips.clip_proof import span
 from tests.media import Join, Shot, make_film

@@ -14,9 +14,12 @@ from av.filter import Graph
 from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import VideoReformatter
 
-from curation.clips import Clip, cut_clips, plan
+from curation.clips.clip import Clip
+from curation.clips.cut import cut_clips
+from curation.clips.plan import plan
 from curation.cuts import detector
-from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.segment import Segment
+from curation.scoring.finished_clip import FinishedClip
 from curation.source import SourceReport, SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
 from curation.video.probe import probe

@@ -5,7 +5,9 @@ from pathlib import Path
 
 import av
 
-from curation.clips import MODES, Clip, ClipFailure, cut_clips, plan
+from curation.clips.clip import MODES, Clip, ClipFailure
+from curation.clips.cut import cut_clips
+from curation.clips.plan import plan
 from curation.video.probe import probe
 from tests.curation.clips.clip_films import JOINS, SHOTS, SIZE, Made
 from tests.curation.clips.clip_proof import frames_by_pts, prove_all, shown, span

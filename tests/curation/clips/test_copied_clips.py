@@ -12,8 +12,8 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.clips import cut_clips
 from curation.clips.clip import Stretch
+from curation.clips.cut import cut_clips
 from curation.clips.render import render, stream_of
 from curation.video.planes import stored_planes
 from curation.video.probe import probe

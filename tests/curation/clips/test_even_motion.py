@@ -7,8 +7,8 @@ import av
 import cv2
 import numpy as np
 import pytest
-from curation.clips.retime import retimed
 
+from curation._released.retime import retimed
 from curation.clips._even_motion import positions
 from curation.clips.clip import Stretch
 

@@ -6,7 +6,8 @@ from pathlib import Path
 import av
 import pytest
 
-from curation.clips import ClipFailure, ClipSpan, EncodedClip, cut_clips
+from curation.clips.clip import ClipFailure, ClipSpan, EncodedClip
+from curation.clips.cut import cut_clips
 from curation.video.probe import probe
 from tests.pipelines.export.cropping import footage
 

@@ -8,7 +8,8 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips import Clip, cut_clips
+from curation.clips.clip import Clip
+from curation.clips.cut import cut_clips
 from curation.video import bitstream
 from curation.video.probe import probe
 from tests.curation.clips.clip_proof import psnr, span

@@ -9,7 +9,9 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.clips import ClipSpan, EncodedClip, _delivered_frames, assemble, cut_clips, encode
+from curation.clips import _delivered_frames, assemble, encode
+from curation.clips.clip import ClipSpan, EncodedClip
+from curation.clips.cut import cut_clips
 from curation.clips.delivery import DISTINCT_FRAMES, SOURCE_BITS, OutputFormat, plan_delivery
 from curation.clips.quantizer import Quantizers, bits_per_pixel, coarsest_qp, coarsest_qp_of
 from curation.clips.render import render, render_frames

@@ -11,11 +11,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset import schema
+from curation.dataset.column_reader import SchemaError
 from curation.decisions import presets, reasons
 from curation.decisions.by_part import Scores
 from curation.decisions.decide import TABLE, decided, outcome, resolve, summary
 from curation.decisions.rules import RulesError, parse_rules, read_share, write_share
-from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import funnel
 from tests.curation.decisions.stored_scores import stored_scores
 from tests.examples import examples

@@ -8,7 +8,8 @@ from typing import Any
 import av
 import pytest
 
-from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.segment import Segment
+from curation.scoring.finished_clip import FinishedClip
 from curation.source import SourceReport, SourceSettings, SourceStage
 
 X264 = "-c:v libx264 -preset ultrafast"

@@ -7,8 +7,8 @@ from typing import Any
 import av
 import numpy as np
 import pytest
-from curation.clips.retime import retimed
 
+from curation._released.retime import retimed
 from curation.clips.clip import Stretch
 from tests.curation.footage.footage_videos import X264, curated, ffmpeg, joined
 from tests.sweeps import sweep

@@ -14,11 +14,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from curation.clips import MODES, Clip, ClipSpan, cut_clips, plan
+from curation.clips.clip import MODES, Clip, ClipSpan
+from curation.clips.cut import cut_clips
+from curation.clips.plan import plan
 from curation.clips.validate import failure_of
-from curation.dataset.segment import FinishedClip
+from curation.scoring.finished_clip import FinishedClip
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from tests.curation.clips.film_info import film
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg, joined
 

@@ -7,11 +7,11 @@ import cv2
 import numpy as np
 import pytest
 from av import VideoFrame
-from curation.clips.retime import retimed
 from PIL import Image
 
+from curation._released.retime import retimed
 from curation.clips.clip import Stretch
-from curation.dataset.segment import FinishedClip
+from curation.scoring.finished_clip import FinishedClip
 from curation.video.color import Color, to_rgb
 from model.data.decode import read_clip
 from tests.curation.clips.deliveries import cropped

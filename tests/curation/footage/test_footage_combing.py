@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from curation.dataset.segment import FinishedClip
+from curation.scoring.finished_clip import FinishedClip
 from tests.curation.clips.clip_proof import psnr
 from tests.curation.footage.footage_videos import curated, decoded, ffmpeg
 from tests.media import Join, Shot, make_film

@@ -7,9 +7,9 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips import MODES, Mode
 from curation.clips.check import check_clip
-from curation.dataset.segment import FinishedClip
+from curation.clips.clip import MODES, Mode
+from curation.scoring.finished_clip import FinishedClip
 from curation.video.decode import decode, decode_ranges
 from curation.video.probe import probe
 from tests.curation.clips.clip_proof import psnr, span

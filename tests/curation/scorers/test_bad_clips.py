@@ -26,10 +26,10 @@ import torch
 from curation._released.model_stages import CaptionStage, FlowStage, ImageStage
 from curation._released.stages import Stage, run
 from curation._released.text_stage import TextStage
-from curation.dataset.segment import FinishedClip
 from curation.errors import CannotScore
 from curation.scorers.faces import Faces
 from curation.scoring.batching import Batches
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import Context

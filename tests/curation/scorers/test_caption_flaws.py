@@ -2,7 +2,8 @@
 
 import pytest
 
-from curation.scorers.captions.caption_flaws import flaw, worst
+from curation.scorers.captions.answers.written import worst
+from curation.scorers.captions.caption_flaws import flaw
 
 pytestmark = pytest.mark.quick
 GOOD = (

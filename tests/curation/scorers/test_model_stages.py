@@ -11,7 +11,6 @@ from curation._released.flaws import flaw_columns
 from curation._released.model_stages import CaptionStage, FlowStage, ImageStage
 from curation._released.stages import run
 from curation.dataset.schema import CLIPS
-from curation.dataset.segment import FinishedClip
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.captions.coca import CocaCaptioner
 from curation.scorers.embedding.conse import ConseSimilarity
@@ -19,6 +18,7 @@ from curation.scorers.learned_flow.rife import RifeMotion
 from curation.scorers.niqe.measure import NiqeQuality
 from curation.scorers.nsfw import OpenNsfw
 from curation.scorers.text.watermark import watermark_columns
+from curation.scoring.finished_clip import FinishedClip
 from curation.video.clip_frames import sample_clip
 from tests.curation import tiny_open_clip
 from tests.curation.clip_bytes import mp4

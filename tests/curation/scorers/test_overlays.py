@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation._released.text_stage import TextStage
-from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.segment import Segment
 from curation.scorers.flaws.stillness import still_fraction
 from curation.scorers.overlays._crop import Cropper, free_rectangles
 from curation.scorers.overlays._face_network import Face, FaceNetwork
@@ -26,6 +26,7 @@ from curation.scorers.overlays.bars import Box, exact_edges, inside_bars
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
+from curation.scoring.finished_clip import FinishedClip
 from curation.source import SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
 from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped

@@ -152,7 +152,7 @@ def test_a_stamp_is_refused_and_a_strip_is_taken(published: Path) -> None:
 
 def test_conse_class_probabilities_are_those_of_a_trained_classifier(conse: ConseSimilarity) -> None:
     """The man in the car wears a suit and a tie; wrong normalisation or key order would not know."""
-    from curation.scorers.embedding.conse import imagenet_names
+    from curation.scorers.embedding.class_vectors import imagenet_names
 
     names = imagenet_names()
     probabilities = conse.class_probabilities([film_frames("carphone_pristine.mp4", 1)[0]])[0]

@@ -13,10 +13,10 @@ from PIL import Image, ImageDraw, ImageFont
 
 from curation._released.stages import run
 from curation._released.text_stage import TextStage
-from curation.dataset.segment import FinishedClip
 from curation.errors import CannotScore
 from curation.scorers.text.text_area import Polygon, PPOCRTextArea
 from curation.scorers.text.text_look import SURELY, TextLook
+from curation.scoring.finished_clip import FinishedClip
 from tests.curation.scorers.drawn_text import with_text
 from tests.media import film_frames
 

@@ -5,8 +5,8 @@ from pathlib import Path
 import av
 import pytest
 
-from curation.clips import cut_clips
 from curation.clips.clip import Clip
+from curation.clips.cut import cut_clips
 from curation.clips.keys import entry_frames
 from curation.video import bitstream
 from curation.video.probe import probe

@@ -9,7 +9,9 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips import Clip, Mode, cut_clips, plan
+from curation.clips.clip import Clip, Mode
+from curation.clips.cut import cut_clips
+from curation.clips.plan import plan
 from curation.video.decode import decode
 from curation.video.probe import probe
 from tests.media import small_bikes

@@ -7,9 +7,11 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips import MODES, Clip, Mode, cut_clips
+from curation.clips.clip import MODES, Clip, Mode
+from curation.clips.cut import cut_clips
 from curation.video.decode import decode
-from curation.video.probe import VideoInfo, open_video, packets_of, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import open_video, packets_of, probe
 from tests.curation.clips.clip_proof import psnr, shown, span
 from tests.media import Shot, make_film
 

@@ -13,7 +13,8 @@ import pytest
 from curation.cuts import detector
 from curation.video.decode import decode
 from curation.video.frames import FilmFrames
-from curation.video.probe import VideoInfo, packets_of, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import packets_of, probe
 from curation.video.references import BFrameReferences
 from tests.media import small_bikes
 

@@ -7,7 +7,8 @@ import numpy as np
 import pytest
 
 from curation.video.decode import decode
-from curation.video.probe import VideoInfo, probe
+from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from curation.video.vp9 import _frames, without_loop_filter
 from tests.media import small_bikes
 

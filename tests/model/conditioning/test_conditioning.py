@@ -4,7 +4,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from model.conditioning import Conditioning, ConditioningError, drop
+from model.conditioning.conditioning import Conditioning, ConditioningError, drop
 
 pytestmark = pytest.mark.quick
 

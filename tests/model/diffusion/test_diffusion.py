@@ -6,21 +6,17 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from model.conditioning import Conditioning
-from model.diffusion import (
-    CONDITIONING_AUGMENTATION,
+from model.conditioning.conditioning import Conditioning
+from model.diffusion.loss import DiffusionLoss, v_target, weighting
+from model.diffusion.noise import CONDITIONING_AUGMENTATION, LogNormal, add_noise
+from model.diffusion.preconditioning import (
     Denoiser,
-    DiffusionLoss,
     EDMPreconditioning,
     EpsPreconditioning,
     LearnedInputScale,
-    LogNormal,
-    add_noise,
     fold_input_scale,
-    karras_sigmas,
-    v_target,
-    weighting,
 )
+from model.diffusion.sigmas import karras_sigmas
 
 pytestmark = pytest.mark.quick
 SIGMAS = torch.tensor([0.002, 0.05, 0.3, 1.0, 2.7, 40.0, 700.0], dtype=torch.float64)

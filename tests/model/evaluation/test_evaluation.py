@@ -26,7 +26,7 @@ from model.evaluation.fvd import Moments, frechet_distance, to_input
 from model.evaluation.i3d import I3D, load_i3d
 from model.evaluation.likeness import load_clip, load_lpips, psnr
 from model.evaluation.videos import find_videos, first_frames
-from model.tasks import tiny_random_model
+from model.tasks.random_model import tiny_random_model
 from model.video_io import from_bytes, write_video
 from tests.model.training.training_shards import encode, moving_square, write_shard
 

@@ -14,7 +14,7 @@ from safetensors.torch import load_file
 from model.commands.for_service import answer
 from model.families.wan.family import Wan
 from model.tasks.lora_files import DIFFUSERS_FILE
-from model.training.checkpoints.checkpoint import CheckpointProblem, steps_in
+from model.training.checkpoints.manifest import CheckpointProblem, steps_in
 from model.training.run import run, update_data
 from model.training.run_file.config_file import parse_config, render
 from model.training.tools.precompute import precompute

@@ -13,7 +13,7 @@ from torch.utils._pytree import tree_leaves
 from model.families.wan.directory import published_like
 from model.families.wan.family import Wan
 from model.families.wan.model import WanModel
-from model.training.run import checked_layout
+from model.training._checks import checked_layout
 from model.training.run_file.config_file import ConfigError
 from model.training.step.hardware import H100_TFLOPS, Hardware
 from model.training.tools.resources import disk_bytes, disk_line, host_bytes

@@ -17,7 +17,7 @@ from curation.runs.steps import saved_steps, step_folder
 from model.data.shards import DataError
 from model.families.wan.family import Wan
 from model.tasks.lora_files import DIFFUSERS_FILE
-from model.training.checkpoints.checkpoint import steps_in
+from model.training.checkpoints.manifest import steps_in
 from model.training.launch.failures import Interrupted
 from model.training.launch.signals import StopRequest
 from model.training.run import run

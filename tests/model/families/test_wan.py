@@ -19,11 +19,11 @@ from model.commands.sample import sample as sample_command
 from model.data.randomness import Streams
 from model.data.sample import TrainingSample
 from model.errors import ModelDirectoryError
-from model.families.wan.directory import ClipShape
+from model.families.wan._clip_shape import ClipShape
 from model.families.wan.lora import merge_lora
 from model.families.wan.model import WanModel
 from model.tasks.lora_files import DIFFUSERS_FILE, LoraError
-from model.training.checkpoints.checkpoint import steps_in
+from model.training.checkpoints.manifest import steps_in
 from model.training.family import starting_point
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError, render

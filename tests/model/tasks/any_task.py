@@ -3,14 +3,8 @@
 import torch
 from torch import Tensor, nn
 
-from model.tasks import (
-    ImageToVideo,
-    Interpolation,
-    Orbit,
-    SamplingOptions,
-    TextToVideo,
-    VideoModel,
-)
+from model.tasks import ImageToVideo, Interpolation, Orbit, TextToVideo, VideoModel
+from model.tasks.sampling import SamplingOptions
 
 FRAMES = {"text_to_video": 4, "image_to_video": 4, "interpolation": 5, "orbit": 4}
 QUICK = {"steps": 2}

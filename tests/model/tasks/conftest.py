@@ -5,10 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from model.tasks import (
-    VideoModel,
-    tiny_random_model,
-)
+from model.tasks import VideoModel
+from model.tasks.random_model import tiny_random_model
 from tests.model.tasks.any_task import FRAMES
 
 

@@ -11,19 +11,12 @@ from model.conditioning.haar import HaarAutoencoder
 from model.conditioning.latents import decode_video, encode_condition, encode_video
 from model.conditioning.motion import MotionBuckets
 from model.data.latents import autoencoder_hash
-from model.diffusion import LearnedInputScale, LinearPredictionGuider, VanillaCFG
-from model.network.weight_files import CheckpointError
-from model.tasks import (
-    ImageToVideo,
-    ModelDescription,
-    ModelDirectoryError,
-    Orbit,
-    TextToVideo,
-    VideoModel,
-    model_directory,
-    tiny_random_model,
-)
-from model.tasks.description import published_image_to_video
+from model.diffusion.guidance import LinearPredictionGuider, VanillaCFG
+from model.diffusion.preconditioning import LearnedInputScale
+from model.errors import CheckpointError, ModelDirectoryError
+from model.tasks import ImageToVideo, Orbit, TextToVideo, VideoModel, model_directory
+from model.tasks.description import ModelDescription, published_image_to_video
+from model.tasks.random_model import tiny_random_model
 from tests.model.tasks.any_task import run
 
 

@@ -8,19 +8,19 @@ import torch
 from scipy import stats
 from torch import Tensor, nn
 
-from model.conditioning import Conditioning
-from model.diffusion import (
-    Denoiser,
+from model.conditioning.conditioning import Conditioning
+from model.diffusion.guidance import (
     LinearPredictionGuider,
     TrianglePredictionGuider,
     VanillaCFG,
-    karras_sigmas,
-    sample_euler,
-    sample_heun,
+    guide,
+    per_video_scales,
 )
-from model.diffusion.guidance import guide, per_video_scales
-from model.diffusion.samplers import Churn
-from model.tasks.sampling import SamplingError, SamplingOptions, guided, sample_latents
+from model.diffusion.preconditioning import Denoiser
+from model.diffusion.samplers import Churn, sample_euler, sample_heun
+from model.diffusion.sigmas import karras_sigmas
+from model.errors import SamplingError
+from model.tasks.sampling import SamplingOptions, guided, sample_latents
 
 MEAN, STD = 1.5, 0.6
 MODES = ((0.3, -2.0, 0.3), (0.7, 1.5, 0.5))  # weight, mean, standard deviation

@@ -9,9 +9,9 @@ import torch
 from safetensors.torch import load_file, save_file
 from torch import Tensor
 
+from model.errors import CheckpointError, ModelDirectoryError
 from model.families.svd.starting_point import starting_point
-from model.network.weight_files import CheckpointError
-from model.tasks import ImageToVideo, ModelDirectoryError, VideoModel
+from model.tasks import ImageToVideo, VideoModel
 from model.tasks.random_model import tiny_random_model
 from model.training.run_file.config_file import parse_config
 from model.video_io import from_bytes

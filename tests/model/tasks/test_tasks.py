@@ -7,17 +7,13 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from model.conditioning import ConditioningError
-from model.diffusion import TrianglePredictionGuider
-from model.tasks import (
-    FrameCountWarning,
-    Interpolation,
-    OutOfMemory,
-    VideoModel,
-)
+from model.conditioning.conditioning import ConditioningError
+from model.diffusion.guidance import TrianglePredictionGuider
+from model.tasks import Interpolation, VideoModel
 from model.tasks import interpolation as interpolation_module
 from model.tasks.interpolation_mask import MaskEmbedding, ends_given
 from model.tasks.orbit import azimuths
+from model.tasks.sampling import FrameCountWarning, OutOfMemory
 from tests.model.tasks.any_task import FRAMES, QUICK, image, run
 
 

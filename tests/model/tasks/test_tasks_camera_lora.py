@@ -17,8 +17,8 @@ from model.network import onednn
 from model.network.key_layouts import sgm_keys
 from model.network.unet import VideoUNet
 from model.network.unet_config import UNetConfig
-from model.tasks.camera_lora import ALL_LAYERS, TEMPORAL_ATTENTION, LoraAdapters, LoraError, add_lora, save_lora
-from model.tasks.lora_files import PREFIX, read_lora, write_for_comfyui
+from model.tasks.camera_lora import ALL_LAYERS, TEMPORAL_ATTENTION, LoraAdapters, add_lora, save_lora
+from model.tasks.lora_files import PREFIX, LoraError, read_lora, write_for_comfyui
 
 CONFIG = UNetConfig.tiny(cross_attention_dim=16, num_frames=3)
 INPUTS = (

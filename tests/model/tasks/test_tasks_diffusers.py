@@ -9,8 +9,8 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from model.network.checkpoints import CheckpointError
-from model.tasks import ImageToVideo, ModelDirectoryError, VideoModel
+from model.errors import CheckpointError, ModelDirectoryError
+from model.tasks import ImageToVideo, VideoModel
 from model.tasks.model_directory import _scheduler_config
 from model.tasks.random_model import tiny_random_model
 from tests.model.tasks import published_directory
@@ -129,7 +129,7 @@ def test_our_own_tiny_model_opens_in_diffusers(tiny):
 def test_exported_scheduler_has_our_noise_levels():
     from diffusers import EulerDiscreteScheduler
 
-    from model.diffusion import karras_sigmas
+    from model.diffusion.sigmas import karras_sigmas
 
     scheduler = EulerDiscreteScheduler.from_config(_scheduler_config(tiny_random_model("image_to_video").description))
     scheduler.set_timesteps(25)

@@ -15,7 +15,8 @@ from curation.dataset.file_lock import file_locked
 from curation.dataset.storage import Storage
 from model.training import output_lock
 from model.training._output import file_sizes, output_folder, read_file, write_file
-from model.training.checkpoints.checkpoint import Checkpointer, steps_in
+from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.manifest import steps_in
 from model.training.checkpoints.publish import publish
 from model.training.launch.ranks import process_group
 from model.training.output_lock import RUN_ID, Replaced, check_current, confirm_current, own_output

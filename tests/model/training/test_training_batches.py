@@ -8,8 +8,9 @@ import pytest
 
 from curation.runs.curves import whole_lines
 from curation.runs.videos import files_by_step, read_videos
+from model.training.launch.batch_clips import BatchClip
 from model.training.reports import stage_log
-from model.training.reports.batches import BatchClip, BatchLog
+from model.training.reports.batches import BatchLog
 from model.training.run import run
 from pipelines.dashboard.run_page._charts import Charts, series
 from pipelines.dashboard.run_page._status import read_status

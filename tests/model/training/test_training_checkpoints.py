@@ -18,7 +18,8 @@ from curation.dataset.storage import Storage
 from model.data.faults import is_passing
 from model.tasks import VideoModel
 from model.training.checkpoints._tensor_files import sound_tensor
-from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem, path_of, steps_in
+from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.manifest import CheckpointProblem, path_of, steps_in
 from model.training.launch.ranks import process_group
 from model.training.run import run
 from model.training.tools.on_demand import export_checkpoint

@@ -17,9 +17,10 @@ from model.data.shards import DataError
 from model.families.svd.encode import Encoder
 from model.families.svd.family import Svd
 from model.families.svd.starting_point import starting_point
-from model.training.checkpoints.checkpoint import CheckpointProblem
+from model.training._checks import checked_data
+from model.training.checkpoints.manifest import CheckpointProblem
 from model.training.reports.held_out import read_held_out, spread_over
-from model.training.run import checked_data, run
+from model.training.run import run
 from model.training.run_file.config import DataConfig, ShardSet, StageConfig, StageDataConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError, from_anywhere, parse_config, render
 from model.training.stage_data.samples import stage_data

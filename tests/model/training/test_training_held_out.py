@@ -14,11 +14,12 @@ from safetensors.torch import load_file
 from model.commands.evaluate import evaluate
 from model.commands.train import train
 from model.evaluation.held_out_loss import interval
-from model.training.checkpoints.checkpoint import steps_in
+from model.training.checkpoints.manifest import steps_in
+from model.training.launch.failures import Interrupted
 from model.training.launch.signals import StopRequest
 from model.training.run import run
 from model.training.run_file.config import StageConfig
-from model.training.stage import Interrupted, StageTrainer
+from model.training.stage import StageTrainer
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_runs import finish, same_bits, start
 from tests.model.training.training_shards import clip, write_shard

@@ -14,7 +14,7 @@ from curation.decisions.videos import draws_of
 from model.data.overlap import CLIP_DIGEST
 from model.families.svd.encode import Encoder
 from model.families.svd.starting_point import starting_point
-from model.training.run import checked_data
+from model.training._checks import checked_data
 from model.training.run_file.config import DataConfig
 from model.training.run_file.config_file import ConfigError, load_config
 from model.training.stage_data.samples import stage_data

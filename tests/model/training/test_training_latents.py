@@ -15,9 +15,9 @@ from click.testing import CliRunner
 
 from model.commands.train import train as command
 from model.data.latents import autoencoder_hash, pack_latents, posterior
+from model.data.sample import signed
 from model.data.shards import DataError
 from model.data.table import SampleTable
-from model.families.svd.encode import signed
 from model.tasks.random_model import _kl_autoencoder
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError, render

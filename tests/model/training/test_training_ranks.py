@@ -16,7 +16,7 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from model.training.checkpoints.checkpoint import steps_in
+from model.training.checkpoints.manifest import steps_in
 from tests.model.training.training_runs import STEPS, chain, finish, result, same_bits, signal_when, start, write_config
 
 pytestmark = [pytest.mark.xdist_group("ranks"), pytest.mark.timeout(1500)]

@@ -20,13 +20,15 @@ from click.testing import CliRunner
 from curation.dataset.storage import Storage
 from model.commands.train import train
 from model.data.table import SampleTable
-from model.network.checkpoints import CheckpointError
+from model.errors import CheckpointError
 from model.tasks import VideoModel
-from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem, path_of, steps_in
+from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.manifest import CheckpointProblem, path_of, steps_in
+from model.training.launch.failures import NonFiniteLoss
 from model.training.run import run
 from model.training.run_file.config import SavingConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
-from model.training.stage import NonFiniteLoss, StageTrainer
+from model.training.stage import StageTrainer
 from model.training.tools.precompute import precompute
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_shards import clip, make_shards, write_shard

@@ -11,10 +11,10 @@ from click.testing import CliRunner
 from curation.cluster.nodes import RayNode
 from model.commands.train import train
 from model.data import faults
+from model.training._groups import Ranks
 from model.training.launch import stalls
 from model.training.launch.failures import KeepsFailing
 from model.training.launch.history import Fault, History, Position, Record, leave_fault
-from model.training.launch.ranks import Ranks
 from model.training.launch.torchrun import fresh_prefix
 from model.training.ray_launch._ray_nodes import Placement, Room
 from model.training.run_file.config_file import ConfigError, parse_config

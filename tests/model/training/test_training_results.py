@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from model.training.checkpoints.checkpoint import CheckpointProblem
+from model.training.checkpoints.manifest import CheckpointProblem
 from model.training.checkpoints.model_files import by_content, weight_settings
 from model.training.checkpoints.results import load_result
 from model.training.run import is_done, run

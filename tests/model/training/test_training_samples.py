@@ -12,8 +12,9 @@ from click.testing import CliRunner
 from model.commands.train import train as command
 from model.data.shards import DataError
 from model.families.svd.starting_point import starting_point
+from model.training._checks import checked_data
 from model.training.checkpoints.manifest import Manifest, write_manifest
-from model.training.run import checked_data, run
+from model.training.run import run
 from model.training.tools.precompute import precompute
 from model.video_io import film_frames
 from tests.model.training.training_configs import FEW, small_run, written

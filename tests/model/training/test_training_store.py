@@ -16,7 +16,8 @@ from curation.dataset import lease as _lease
 from curation.dataset.storage import Storage
 from model.data.shards import find_shards, member_of, open_shard
 from model.training._output import StorePath, file_sizes
-from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem
+from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.manifest import CheckpointProblem
 from model.training.launch.ranks import process_group
 from model.training.output_lock import own_output
 from model.training.run import run

@@ -16,7 +16,8 @@ from model.data.dataset import ClipDataset
 from model.data.shards import SampleError
 from model.diffusion.loss import DiffusionLoss
 from model.training.checkpoints import schedule
-from model.training.checkpoints.checkpoint import Checkpointer, CheckpointProblem, steps_in
+from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.manifest import CheckpointProblem, steps_in
 from model.training.launch import stalls
 from model.training.launch.failures import Interrupted, TooManyBadUpdates, is_permanent
 from model.training.launch.history import History

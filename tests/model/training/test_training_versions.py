@@ -29,10 +29,10 @@ from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.tools import validate as validate_module
 from model.training.tools.recipe import recipe
 from pipelines.api.whole_job import curate
-from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards.write import export
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_runs import finish, signal_when, start
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.test_versions import SPLIT, command, exported, read
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job

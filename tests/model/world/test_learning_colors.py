@@ -16,7 +16,7 @@ from PIL import Image
 
 from curation.dataset.trigger_word import with_trigger
 from model.commands.train import train
-from model.families.wan.directory import ClipShape
+from model.families.wan._clip_shape import ClipShape
 from model.families.wan.model import WanModel
 from model.tasks.camera_lora import LoraAdapters
 from model.tasks.video_model import VideoModel

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 import torch
 
-from model.families.wan.directory import ClipShape
+from model.families.wan._clip_shape import ClipShape
 from model.families.wan.model import WanModel
 from model.training.run import run
 from model.training.run_file.config_file import parse_config

@@ -20,10 +20,10 @@ from pipelines.ablation.draws import DrawError, draw
 from pipelines.ablation.trials import Load, Progress, TrialError, run_trials
 from pipelines.ablation.verdict import judge
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from tests.benchmarks.studies.ablation import planted
 from tests.model.smallest_network import smallest_network
+from tests.pipelines.decisions import decide
 
 pytestmark = pytest.mark.timeout(1500)
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from pipelines.catalog.decisions.files import decide
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.cropping import SIDES, footage
 from tests.synthetic import make_dataset
 

@@ -11,12 +11,12 @@ from click.testing import CliRunner
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide
 from pipelines.commands.decide import _is_outdated
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
 from pipelines.report.page import write_report
 from tests.pipelines.catalog.topics import TOPICS, topic_dataset
+from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset
 
 SPLIT = {"validation_split": {"fraction": "30%"}}

@@ -17,13 +17,12 @@ from click.testing import CliRunner
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from curation.dataset.column_reader import ColumnReader
+from curation.dataset.column_reader import ColumnReader, SchemaError
 from curation.dataset.schema import SOURCES
 from curation.decisions import by_part, distributions, other_columns
-from curation.decisions.by_part import ClipSet
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import resolve
 from curation.decisions.rules import RulesError, parse_rules
-from curation.decisions.score_table import SchemaError
 from curation.decisions.statistics import per_source, statistics
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions import _parts
@@ -33,6 +32,7 @@ from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import PartedScores, whole_scores
 from pipelines.catalog.rows import part_cache, parts
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands import _part_progress
@@ -262,7 +262,7 @@ def test_an_interrupted_save_leaves_the_earlier_decision_whole(large: Path) -> N
         if (step, done) == ("writing rows", 3):
             raise KeyboardInterrupt
 
-    with parts.showing(interrupt), pytest.raises(KeyboardInterrupt):
+    with showing(interrupt), pytest.raises(KeyboardInterrupt):
         open_clips(large).decide({"motion.coarse": {"drop_lowest": "50%"}})
     assert (read_decision(dataset, "default"), read_rows(dataset, "default")) == (record, rows)
     open_clips(large).decide({"sharpness": {"min": 0.1}}, "other")
@@ -327,7 +327,7 @@ def test_a_correction_during_a_compaction_reaches_the_decision_later(tmp_path: P
 
     with in_parts():
         before = open_clips(tmp_path).decide({})
-        with parts.showing(compact_meanwhile), pytest.raises(DatasetError, match="changed while"):
+        with showing(compact_meanwhile), pytest.raises(DatasetError, match="changed while"):
             open_clips(tmp_path).split_clip(ids[0], 0.25)
         open_for_reading(Dataset(tmp_path))
     assert read_decision(Dataset(tmp_path), "default")["clips"]["kept"] == before["clips"]["kept"] + 1

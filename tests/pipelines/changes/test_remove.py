@@ -17,7 +17,7 @@ from curation.errors import CannotDecode
 from model.data.shards import find_shards, open_shard, read_member, reindex
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide, read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.unfinished import REMOVAL
 from pipelines.choices.sets import write_set
@@ -28,6 +28,7 @@ from pipelines.job.output import locked
 from pipelines.report.page import write_report
 from pipelines.store import small_sources
 from tests.media import Shot, make_film
+from tests.pipelines.decisions import decide
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job
 from tests.pipelines.job.kill_points import before_each_change, files, files_with, killed

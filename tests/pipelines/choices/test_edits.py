@@ -9,15 +9,17 @@ from typing import Any
 
 import pytest
 
-from curation.decisions.score_table import SchemaError
+from curation.dataset.column_reader import SchemaError
+from pipelines._released.opening import open_scores
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide, open_scores, read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.rows.journal import Edits, forget
 from pipelines.choices import manual_edits
 from pipelines.export.shards.write import export
 from pipelines.search.find import Finder, Question
 from pipelines.trainers.run import Order, export_for
 from tests.model.data.small_dataset import small_dataset
+from tests.pipelines.decisions import decide
 from tests.synthetic import exchange_scores, make_dataset
 
 

@@ -10,10 +10,10 @@ from click.testing import CliRunner
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.words.timeline import Lost, timeline
 from pipelines.commands.main import main
+from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset
 
 

@@ -5,8 +5,8 @@ import shutil
 import pytest
 from click.testing import CliRunner
 
-from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
+from tests.pipelines.decisions import decide
 from tests.pipelines.job.kill_points import files
 from tests.pipelines.store.test_large_tables import add
 

@@ -17,11 +17,12 @@ from curation.dataset.storage import Storage
 from curation.decisions import decide as decisions
 from curation.decisions.rules import Rule, Rules, RulesError
 from curation.decisions.score_columns import gather
+from pipelines._released.opening import open_scores
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions import files as decide_module
 from pipelines.catalog.decisions.diff import diff
-from pipelines.catalog.decisions.files import open_scores
 from pipelines.commands.main import main
+from tests.pipelines.decisions import decide
 from tests.pipelines.full_disk import full_disk
 from tests.synthetic import exchange_scores, make_dataset
 
@@ -102,10 +103,10 @@ def test_a_kill_between_the_two_files_leaves_the_new_decision(
     with monkeypatch.context() as patch:
         patch.setattr(Storage, "write", kill)
         with pytest.raises(KeyboardInterrupt):
-            decide_module.decide(str(root), {"motion.coarse": {"min": 1e9}}, "killed")
+            decide(str(root), {"motion.coarse": {"min": 1e9}}, "killed")
     assert decide_module.read_decision(Dataset(root), "killed")["clips"]["kept"] == len(kept(root, "killed")) == 0
     assert not (root / "decisions/killed.yaml").exists()  # rather none than one of the decision before
-    decide_module.decide(str(root), {"motion.coarse": {"min": 1e9}}, "killed")
+    decide(str(root), {"motion.coarse": {"min": 1e9}}, "killed")
     assert yaml.safe_load(files(root, "killed")[0])["clips"]["kept"] == 0
 
 
@@ -117,11 +118,11 @@ def test_the_rules_and_the_clips_of_two_that_save_at_once_do_not_mix(
     def overtaken(storage: Storage, name: str, data: bytes) -> None:
         """Another process saves the same decision just before the YAML file of the first is written."""
         monkeypatch.undo()
-        decide_module.decide(str(root), {"motion.coarse": {"min": 1e9}}, "raced")
+        decide(str(root), {"motion.coarse": {"min": 1e9}}, "raced")
         write(storage, name, data)
 
     monkeypatch.setattr(Storage, "write", overtaken)
-    decide_module.decide(str(root), {}, "raced")
+    decide(str(root), {}, "raced")
     said = yaml.safe_load(files(root, "raced")[0])
     assert said == decide_module.read_decision(Dataset(root), "raced")
     assert said["clips"]["kept"] == len(kept(root, "raced")) == 0
@@ -131,7 +132,7 @@ def test_a_failure_leaves_the_decision_of_an_object_store(monkeypatch: pytest.Mo
     make_dataset(tmp_path / "data", clips=4, media=False)
     memory = fsspec.filesystem("memory")
     memory.put(str(tmp_path / "data"), "/decided", recursive=True)
-    decide_module.decide("memory://decided", {}, "kept")
+    decide("memory://decided", {}, "kept")
     before = memory.cat("/decided/decisions/kept.parquet")
 
     def broken(*_: Any) -> Any:
@@ -140,13 +141,13 @@ def test_a_failure_leaves_the_decision_of_an_object_store(monkeypatch: pytest.Mo
 
     monkeypatch.setattr(decisions, "decided", broken)
     with pytest.raises(MemoryError):
-        decide_module.decide("memory://decided", {"motion.coarse": {"min": 1e9}}, "kept")
+        decide("memory://decided", {"motion.coarse": {"min": 1e9}}, "kept")
     assert memory.cat("/decided/decisions/kept.parquet") == before
 
 
 def test_what_was_decided_can_be_read_back(root: Path) -> None:
     crossed = {"motion.coarse": {"drop_lowest": "50%", "max": 0.001}, "text_area": {"drop_highest": "0.0000001%"}}
-    decide_module.decide(str(root), crossed, "crossed")
+    decide(str(root), crossed, "crossed")
     assert run("report", root, "--decision", "crossed").exit_code == 0
     for broken in (Rule("camera", labels=()), Rule("motion.coarse", min=1e300)):
         with pytest.raises(RulesError):
@@ -157,7 +158,7 @@ def test_what_was_decided_can_be_read_back(root: Path) -> None:
 @pytest.mark.long
 def test_neither_deciding_nor_exporting_can_decode_a_frame(root: Path, rules: Path) -> None:
     program = (
-        "import sys; from pipelines.catalog.decide import decide; from pipelines.export.shards.write import export; "
+        "import sys; from tests.pipelines.decisions import decide; from pipelines.export.shards.write import export; "
         f"decide({str(root)!r}, {{'motion.coarse': {{'min': 0.1}}}}, 'blind'); export({str(root)!r}, 'blind'); "
         "assert not {'av', 'cv2', 'torch'} & sys.modules.keys(), sorted(sys.modules)"
     )
@@ -239,8 +240,8 @@ def test_few_clips_that_moved_are_shown_beside_many_that_moved_the_other_way(tmp
         row |= {"motion_coarse": float(i), "motion_coarse_error": None}
 
     made = make_dataset(tmp_path / "data", change=measure, media=False)
-    decide_module.decide(str(made), {"motion.coarse": {"max": 38}}, "slow")
-    decide_module.decide(str(made), {"motion.coarse": {"min": 38}}, "fast")
+    decide(str(made), {"motion.coarse": {"max": 38}}, "slow")
+    decide(str(made), {"motion.coarse": {"min": 38}}, "fast")
     found = diff(str(made), "slow", "fast", most=3)
     assert (found["only_first"], found["only_second"]) == (38, 1)
     assert sorted(clip["kept_by"] for clip in found["clips"]) == ["fast", "slow", "slow", "slow"]
@@ -293,7 +294,7 @@ def test_an_export_of_a_decision_on_other_scores_warns(
 
 
 def test_an_export_of_nothing_warns(root: Path) -> None:
-    decide_module.decide(str(root), {"motion.coarse": {"min": 1e9}}, "nothing")
+    decide(str(root), {"motion.coarse": {"min": 1e9}}, "nothing")
     done = run("export", root, "--decision", "nothing")
     assert done.exit_code == 0
     assert done.stderr == "warning: decision 'nothing' keeps no clip, so there is nothing to train on\n"

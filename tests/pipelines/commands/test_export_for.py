@@ -12,8 +12,8 @@ import pytest
 from click.testing import CliRunner
 
 from curation.dataset.storage import Storage
-from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
+from tests.pipelines.decisions import decide
 from tests.synthetic import Row, make_dataset, mp4
 
 KINDS = ("merged", "short", "long", "spatial", "temporal")

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
+from tests.pipelines.decisions import decide
 from tests.synthetic import Row, make_dataset, mp4
 
 

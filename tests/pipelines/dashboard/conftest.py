@@ -11,13 +11,13 @@ import pytest
 from fastapi import FastAPI
 from playwright.sync_api import Browser, BrowserContext, Page
 
-from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.registry import Registry
 from tests.pipelines.catalog.copied import copied_dataset
 from tests.pipelines.catalog.topics import topic_dataset
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, serving_app, watched
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.cropping import flawed_dataset
 from tests.pipelines.export.masked import masked_dataset
 from tests.pipelines.many_files import huge_dataset

@@ -7,8 +7,8 @@ import pytest
 from playwright.sync_api import expect
 
 import clipmill
+from pipelines._released.opening import locked
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import locked
 from pipelines.search import concept
 from tests.pipelines.catalog.topics import TOPICS, topic_job
 from tests.synthetic import make_dataset

@@ -15,7 +15,7 @@ from playwright.sync_api import Browser, Page, expect
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide, read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.rows.journal import Edits
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.files import routes
@@ -23,6 +23,7 @@ from pipelines.dashboard.registry import Registry
 from pipelines.service.auth import Failures, Gate
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, opened, serving_app, wait_in_browse
+from tests.pipelines.decisions import decide
 from tests.synthetic import exchange_scores, make_dataset
 
 

@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, BrowserContext, Page, expect
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide, read_decision
+from pipelines.catalog.decisions.files import read_decision
 from tests.pipelines.dashboard.pages import (
     WAIT_MS,
     exported,
@@ -26,6 +26,7 @@ from tests.pipelines.dashboard.pages import (
     unfold,
     watched,
 )
+from tests.pipelines.decisions import decide
 
 
 @pytest.mark.quick

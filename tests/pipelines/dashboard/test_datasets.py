@@ -10,10 +10,11 @@ from starlette.testclient import TestClient
 from curation.decisions.by_part import Scores
 from curation.decisions.rules import parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide, read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.registry import Registry
+from tests.pipelines.decisions import decide
 from tests.synthetic import exchange_scores, make_dataset, move_media
 
 RULES = {"motion.coarse": {"drop_lowest": "50%"}}

@@ -19,7 +19,6 @@ from curation.decisions import by_part
 from curation.decisions.estimates import sample_of
 from curation.decisions.rules import parse_rules
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide
 from pipelines.catalog.queries import parted_scores
 from pipelines.catalog.rows.part_cache import exploring
 from pipelines.dashboard._browse_routes import browse_routes
@@ -28,6 +27,7 @@ from pipelines.dashboard.registry import Registry
 from pipelines.selection import conditions
 from tests.benchmarks.large_datasets.many_clips import write_dataset
 from tests.pipelines.dashboard.pages import fetch, kept_by_duckdb, kept_clips, serving_app, settled
+from tests.pipelines.decisions import decide
 from tests.pipelines.many_files import huge_dataset
 
 RULES = {"motion.coarse": {"min": 0.2}}

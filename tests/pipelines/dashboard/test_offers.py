@@ -11,12 +11,12 @@ from curation.advice import split_advice
 from curation.decisions.flawed_captions import unrepaired_warning
 from curation.decisions.stale import stale_words
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard._scoring import enqueue
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.statistics_page import _overview, read_statistics
 from pipelines.dashboard.view import read_view
 from pipelines.spec.changes import Scoring
+from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset
 
 

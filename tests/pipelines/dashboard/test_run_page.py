@@ -18,7 +18,6 @@ import clipmill
 from curation.dataset.storage import Storage
 from curation.runs import curves
 from curation.runs.steps import step_folder
-from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.registry import ListedRun, Registry, Runs
@@ -26,6 +25,7 @@ from pipelines.dashboard.run_page.folder import datasets_of, is_run
 from pipelines.dashboard.run_page.routes import run_routes
 from tests.pipelines.dashboard.pages import ATTACK, fetch, serving_app
 from tests.pipelines.dashboard.written_runs import add_attempt, add_batch, add_steps, add_video, write_run
+from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset, mp4
 
 PLAYS = "videos => videos.length > 0 && videos.every(video => !video.paused && video.videoWidth > 0)"

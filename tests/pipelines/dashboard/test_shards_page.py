@@ -20,7 +20,6 @@ import clipmill
 from curation.dataset.versions import Hold, Versions
 from curation.decisions.stale import stale_words
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.catalog.rows.journal import Edits
 from pipelines.dashboard import export_dialog
 from pipelines.dashboard.files import routes
@@ -30,6 +29,7 @@ from pipelines.dashboard.shards_page.routes import shards_routes
 from pipelines.export.shards.write import export
 from tests.pipelines.dashboard.pages import serving_app
 from tests.pipelines.dashboard.written_runs import add_batch, write_run
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.cropping import flawed_dataset
 from tests.synthetic import make_dataset
 

@@ -5,7 +5,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from pipelines.catalog.decisions.files import decide
+from tests.pipelines.decisions import decide
 from tests.synthetic import Row, make_dataset
 
 WIDTH, HEIGHT = 200, 108

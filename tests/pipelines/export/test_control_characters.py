@@ -6,8 +6,8 @@ import tarfile
 import pytest
 
 from curation.dataset.entries import CAPTION, Given
-from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards.write import export
+from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset
 
 COLOURED = "\x1b[1;32ma bird\x1b(B\x1b[m \0"

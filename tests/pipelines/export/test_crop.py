@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from curation.clips import cut_clips
+from curation.clips.cut import cut_clips
 from curation.clips.render import render
 from curation.decisions.rules import RulesError, parse_rules
 from curation.errors import CannotDecode
@@ -24,11 +24,11 @@ from curation.video.planes import stored_planes
 from curation.video.probe import probe
 from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide, read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.queries.preset_preview import clean_preview
 from pipelines.job import closing
 from pipelines.job.saved_rules import saved_rules
-from pipelines.job.status.progress import Progress
+from pipelines.job.status.live import Progress
 from pipelines.job.steps import Job
 from pipelines.report.page import write_report
 from pipelines.spec import parse_spec
@@ -37,6 +37,7 @@ from tests.curation.clips.clip_proof import span
 from tests.curation.clips.deliveries import cropped, delivery_of
 from tests.media.encode import make_film
 from tests.media.shots import Shot
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.cropping import flawed_dataset, footage
 from tests.synthetic import make_dataset
 

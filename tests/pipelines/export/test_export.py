@@ -19,9 +19,10 @@ from model.data.shards import open_shard, scan_tar
 from model.training.run_file.config_file import parse_config
 from model.training.stage_data.samples import stage_data
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.dashboard.export_dialog import Cancelled, Export
-from pipelines.export.shards.write import ERRORS, INDEX, Exported, export
+from pipelines.export.shards._shard import INDEX
+from pipelines.export.shards.write import ERRORS, Exported, export
+from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset, move_media
 
 RULES: dict[str, Any] = {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.2}}
@@ -95,7 +96,7 @@ def test_captions_of_every_kind_reach_the_trainer(tmp_path: Path) -> None:
 
 
 def test_the_released_relations_of_a_decision_give_its_clips(root: Path) -> None:
-    from pipelines.results.export import count_kept, kept_clips
+    from pipelines._released.kept_clips import count_kept, kept_clips
 
     con, rows = kept_clips(Dataset(root), "default")
     found = con.sql(f"SELECT clip_id FROM clips JOIN {rows} USING (clip_id) WHERE keep ORDER BY 1").fetchall()

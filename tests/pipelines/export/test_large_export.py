@@ -12,9 +12,9 @@ import clipmill
 from curation.dataset import shard_summary
 from model.data.table import SampleTable
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards import _kept_files, _plans
 from pipelines.export.shards.write import Exported, export
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.test_export import samples
 from tests.pipelines.full_disk import full_disk
 from tests.pipelines.many_files import in_files

@@ -19,10 +19,11 @@ from curation.clips.mask import MASK, draw_mask, parse_mask
 from curation.decisions.masking import AREA_INPUTS, mask_area
 from curation.decisions.rules import RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide, read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.rows.parts import is_large
 from pipelines.report.page import write_report
 from pipelines.spec import SpecError, parse_spec
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.masked import OVERLAY, RULES, masked_dataset, overlay_pixels
 from tests.pipelines.many_files import table_sizes
 

@@ -8,10 +8,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide
 from pipelines.export.limits import rendering_limits
 from pipelines.export.shards.write import export
 from pipelines.trainers.run import Order, export_for
+from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset, mp4
 from workers import rendering
 from workers.watchdog import Limits

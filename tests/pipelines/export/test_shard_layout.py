@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards import _spilled
 from pipelines.export.shards.write import Exported, export
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.test_export import content, kept, samples
 from tests.synthetic import make_dataset
 

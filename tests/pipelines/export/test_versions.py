@@ -18,7 +18,6 @@ from curation.dataset.versions import REMOVAL, Hold, Versions
 from model.data.shards import ShardError, member_of
 from model.data.table import SampleTable
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.changes.removal._versions import purge_versions
 from pipelines.changes.removal.shards import purge
 from pipelines.commands.main import main
@@ -27,6 +26,7 @@ from pipelines.export.shards.write import export
 from pipelines.job.plan import Node, make_plan, measured
 from pipelines.report.disk_use import disk_use
 from pipelines.spec import parse_spec
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.damage import HARMS, harm
 from tests.pipelines.job.kill_points import files_with, killed
 from tests.synthetic import make_dataset

@@ -12,10 +12,10 @@ import pytest
 
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.run import Order, export_for
 from tests.media import Shot, make_film
+from tests.pipelines.decisions import decide
 from tests.pipelines.job.described import as_of_a_release, described, filled, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job

@@ -16,11 +16,11 @@ from curation.dataset.segment import parquet_bytes
 from curation.decisions.score_table import connect
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
+from pipelines.errors import Refused
 from pipelines.inputs.contents import Contents
 from pipelines.inputs.sources import FOUND, find_sources
 from pipelines.inputs.survey import Named, gather, survey
 from pipelines.job.curate import prepare
-from pipelines.job.preflight import Refused
 from pipelines.spec import parse_spec
 from pipelines.store.commit import Committer
 from tests import media

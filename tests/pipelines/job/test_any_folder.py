@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from model.families.svd.starting_point import starting_point
+from model.training.launch.failures import NonFiniteLoss
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
-from model.training.stage import NonFiniteLoss
 from pipelines.catalog.dataset import Dataset
 from pipelines.service.client import Client, Unreachable
 from tests.media import small_bikes
@@ -71,7 +71,7 @@ def test_a_program_of_the_users_own_with_the_installed_wheel_and_then_score_from
 ) -> None:
     program = tmp_path_factory.mktemp("programs") / "mine.py"
     program.write_text(
-        "import sys\nimport pipelines\nfrom pipelines.job.curate import curate\n"
+        "import sys\nimport pipelines\nfrom pipelines.api.whole_job import curate\n"
         "from pipelines.spec import read_spec\n"
         "curate(read_spec('job.yaml'), sys.argv[1])\nprint(pipelines.__file__)\n"
     )

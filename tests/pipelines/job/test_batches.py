@@ -14,8 +14,9 @@ import pytest
 import ray
 
 from clipmill import Column, Frames, Scorer
-from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.segment import Segment
 from curation.scorers.base import BuiltIn
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task, by_stage
 from curation.scoring.prefetch import Prefetch
 from pipelines.job.execution._local_meter import LocalMeter

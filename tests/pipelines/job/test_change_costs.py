@@ -15,7 +15,6 @@ from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import PRUNED
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.files import file_name
@@ -24,8 +23,9 @@ from pipelines.changes.merging.merge import Options, merge
 from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.choices.review.marks import find_marks
-from pipelines.job.preflight import open_output
+from pipelines.job.output import open_output
 from pipelines.job.verify import verify
+from tests.pipelines.decisions import decide
 from tests.pipelines.many_files import table_sizes
 from tests.pipelines.store.test_large_tables import add, spec_of, stamps
 

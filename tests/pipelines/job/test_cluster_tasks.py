@@ -15,13 +15,13 @@ from click.testing import CliRunner
 from curation.dataset.storage import Storage
 from curation.scorers.duplicates import neighbours as _neighbours
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.status.live import Progress
 from pipelines.spec import parse_spec
 from pipelines.store import _similar, small_sources
 from pipelines.trainers.write import _write_task
+from tests.pipelines.decisions import decide
 from tests.pipelines.job.kill_points import files
 from tests.pipelines.store.test_duplicates_across import many, pairs
 from tests.pipelines.store.test_small_sources import add

@@ -10,11 +10,12 @@ import pyarrow as pa
 import pytest
 import ray
 
+from pipelines.errors import Refused
 from pipelines.job.execution import _reconciler
 from pipelines.job.execution.executor import Stage, stream
 from pipelines.job.execution.local import LocalExecutor
 from pipelines.job.execution.on_ray import RayExecutor
-from pipelines.job.preflight import Pool, Refused
+from pipelines.job.resources.demands import Pool
 from workers.wire import message, messages
 
 pytestmark = [pytest.mark.xdist_group("ray"), pytest.mark.usefixtures("ray_cluster")]

@@ -17,7 +17,7 @@ from pipelines.job.execution.executor import Event
 from pipelines.job.execution.outage import while_scores_succeed
 from pipelines.job.status.failed_scores import Failed, failed_everywhere
 from pipelines.report import figures
-from pipelines.spec import Resources
+from pipelines.spec.sections import Resources
 from pipelines.trainers.kept import open_kept
 from tests.chat_server import MODEL, ChatServer, in_schema, said, serving
 from tests.media import Shot, make_film

@@ -8,7 +8,7 @@ import torch
 from click.testing import CliRunner
 
 from clipmill import Column, Scorer
-from curation.dataset.segment import FinishedClip
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main

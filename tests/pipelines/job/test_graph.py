@@ -5,11 +5,12 @@ from typing import Any
 
 import pytest
 
-from curation.dataset.segment import FinishedClip, Segment
+from curation.dataset.segment import Segment
+from curation.scoring.finished_clip import FinishedClip
 from curation.weights.registry import choose
 from pipelines._released import graph, processes
+from pipelines._released.pools import plan_pools
 from pipelines._released.stages import scoring
-from pipelines.job.preflight import plan_pools
 from pipelines.spec import parse_spec
 from tests.media import film_frames
 from tests.pipelines.job.jobs import job, write_short_films
@@ -58,8 +59,7 @@ def test_the_entry_points_of_releases_curate_a_source(way, tmp_path):
 
 
 def test_the_actors_of_releases_score_a_segment():
-    from workers.images import ImageActor
-    from workers.text import TextActor
+    from workers._released.model_actors import ImageActor, TextActor
 
     choices = choose("off", {"text": {"implementation": "ppocr"}, "aesthetic": {"implementation": "niqe"}})
     clip = FinishedClip({"duration_s": 1.0}, b"", b"", list(film_frames("bikes.mp4", 3)))

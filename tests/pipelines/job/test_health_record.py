@@ -3,8 +3,8 @@
 from itertools import islice
 
 from curation.cluster.health_record import Fault, HealthRecord, Scope
+from curation.cluster.nodes import RayNode
 from pipelines.job.cluster.membership import Grant
-from pipelines.job.resources.nodes import RayNode
 from tests.benchmarks.clusters.gpu_costs import Node
 from tests.pipelines.job.test_gpu_balance import feed
 from tests.simulated_ray import simulated, stages_of

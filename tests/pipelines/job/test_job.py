@@ -13,7 +13,7 @@ import webdataset
 
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.job.curate import JobFailed
+from pipelines.errors import JobFailed
 from pipelines.store.commit import seconds_close
 from tests.bad_media import EXPECTED, write_bad_films
 from tests.media import Shot, make_film

@@ -14,7 +14,7 @@ import ray
 
 from pipelines.api.whole_job import curate
 from pipelines.job.execution.executor import Stage
-from pipelines.job.preflight import Pool
+from pipelines.job.resources.demands import Pool
 from pipelines.job.status.live import Progress
 from pipelines.store.commit import seconds_close
 from tests.pipelines.conftest import Cluster

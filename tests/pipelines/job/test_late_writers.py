@@ -24,11 +24,11 @@ from curation.dataset.segment import segment_name
 from curation.dataset.steps import Steps
 from curation.dataset.storage import Storage
 from pipelines.api.whole_job import curate
-from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards.write import export
 from pipelines.job.status import live
 from pipelines.job.verify import verify
 from pipelines.trainers.run import Order, export_for
+from tests.pipelines.decisions import decide
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 from tests.synthetic import make_dataset

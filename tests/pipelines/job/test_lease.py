@@ -15,7 +15,8 @@ import curation.dataset.lease
 from curation.dataset.lease import NAME, Held, leased
 from curation.dataset.storage import Storage
 from pipelines.commands.main import main
-from pipelines.job.preflight import Refused, locked
+from pipelines.errors import Refused
+from pipelines.job.output import locked
 from tests.pipelines.conftest import Faults
 
 HOLD = """

@@ -11,7 +11,7 @@ import pytest
 import pipelines.job.curate
 from curation.dataset.storage import Storage
 from pipelines.api.whole_job import curate
-from pipelines.job.curate import JobFailed
+from pipelines.errors import JobFailed
 from pipelines.job.status.live import SILENT_S, Progress, describe, read_live, told
 from pipelines.spec import parse_spec
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from curation.cluster.nodes import RayNode
 from pipelines.job.execution.health import Health
 from pipelines.job.resources.groups import Group, divide
-from pipelines.job.resources.nodes import RayNode
 from pipelines.job.resources.share import Claim, Need, Share
 
 pytestmark = pytest.mark.quick

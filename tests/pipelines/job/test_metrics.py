@@ -20,7 +20,7 @@ from ray.util.metrics import Gauge
 
 from pipelines.api.whole_job import curate
 from pipelines.job.execution.executor import Stage
-from pipelines.job.preflight import Pool
+from pipelines.job.resources.demands import Pool
 from pipelines.job.status.metrics import Metrics
 from pipelines.report.usage import StageUsage
 from pipelines.spec import parse_spec

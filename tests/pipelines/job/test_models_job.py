@@ -12,19 +12,20 @@ import torch
 import webdataset
 
 from curation.dataset import schema
+from curation.dataset.shard_summary import CAPTION_COLUMNS
 from curation.decisions import presets
 from curation.decisions.lacking import lacking, measures_of_tasks
 from curation.scorers.captions import captioners
-from curation.scorers.captions.caption_flaws import Written
+from curation.scorers.captions.answers.written import Written
 from curation.weights.compat import ensure_torchvision
-from model.data.shards import CAPTION_COLUMNS
+from pipelines._released.opening import open_scores
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide, open_scores
 from pipelines.search.find import Finder, Question, told
 from pipelines.spec import Spec, parse_spec
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
 from tests.media import film_frames
+from tests.pipelines.decisions import decide
 from tests.pipelines.job.in_process import in_process
 
 pytestmark = pytest.mark.timeout(900)  # wall seconds on a busy machine

@@ -12,7 +12,7 @@ from pipelines.errors import JobFailed
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.health import doubt_about
 from pipelines.job.execution.outage import Outage, while_scores_succeed
-from pipelines.spec import Resources
+from pipelines.spec.sections import Resources
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import content, job, rows, write_short_films
 from tests.pipelines.job.web_server import web_server

@@ -10,7 +10,6 @@ from click.testing import CliRunner
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.job._after_scoring import steps
 from pipelines.job.plan import Node, PlanError, make_plan, measured
@@ -18,6 +17,7 @@ from pipelines.report.cpu_time import CpuTime, add_cpu_time
 from pipelines.report.usage import StageUsage, Totals, Usage, add_usage
 from pipelines.spec import parse_spec
 from pipelines.spec.sections import Shards
+from tests.pipelines.decisions import decide
 
 
 @pytest.fixture

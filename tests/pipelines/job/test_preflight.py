@@ -15,9 +15,12 @@ from hypothesis import strategies as st
 from curation.dataset.storage import Storage
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import load, name_of
+from pipelines._released.pools import plan_pools
 from pipelines.commands.main import main
+from pipelines.errors import Refused
 from pipelines.job import preflight
-from pipelines.job.preflight import Pool, Pools, Refused, locked, open_output, plan_pools, traceless
+from pipelines.job.output import locked, open_output, traceless
+from pipelines.job.resources.demands import Pool, Pools
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.former_models import with_former_models

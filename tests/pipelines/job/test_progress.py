@@ -15,7 +15,7 @@ from curation.source import failed_row
 from pipelines.catalog.dataset import DatasetError
 from pipelines.commands.curate import running
 from pipelines.commands.main import main
-from pipelines.job.curate import JobFailed
+from pipelines.errors import JobFailed
 from pipelines.job.status.live import Progress
 from pipelines.job.status.progress import Display, duration, line, summary, total_failure
 from tests.media import film

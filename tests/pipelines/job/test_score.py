@@ -17,19 +17,23 @@ from click.testing import CliRunner, Result
 
 import pipelines.job.curate
 from curation.dataset import schema
-from curation.dataset.segment import FinishedClip, parquet_bytes
+from curation.dataset.segment import parquet_bytes
 from curation.decisions.lacking import Measure
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import given_by
 from curation.stored_clip import StoredClipStage
+from pipelines._released.opening import open_scores
 from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import bounds_of, decide, open_scores, outdated, read_decision
+from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision
 from pipelines.commands.main import main
-from pipelines.commands.score import resolve
-from pipelines.job.preflight import Refused, locked
+from pipelines.errors import Refused
+from pipelines.job.output import locked
 from pipelines.spec import Spec, parse_spec
+from pipelines.spec.changes import resolve
 from pipelines.store import small_sources
 from tests.media import film, small_bikes
+from tests.pipelines.decisions import decide
 from tests.pipelines.job.in_process import InProcess, in_process
 from tests.pipelines.job.jobs import content, end_before_decision
 from tests.pipelines.job.kill_points import before_each_change

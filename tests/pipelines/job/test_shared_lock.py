@@ -18,7 +18,8 @@ from curation.dataset import lease
 from curation.dataset.file_lock import shares_locks
 from curation.dataset.storage import Storage
 from pipelines.catalog.tables.locks import exclusive
-from pipelines.job.preflight import Refused, locked
+from pipelines.errors import Refused
+from pipelines.job.output import locked
 
 HOLD = """
 import sys

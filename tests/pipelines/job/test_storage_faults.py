@@ -10,10 +10,11 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from curation.cluster.connection import KEPT
 from pipelines.api.whole_job import curate
-from pipelines.commands.main import KEPT, main
+from pipelines.commands.main import main
+from pipelines.errors import JobFailed
 from pipelines.job import curate as curate_module
-from pipelines.job.curate import JobFailed
 from tests.media import film, small_bikes
 from tests.pipelines.conftest import Faults
 from tests.pipelines.job.in_process import in_process

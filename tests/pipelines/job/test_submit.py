@@ -185,7 +185,9 @@ def test_where_clipmill_is_installed_the_command_carries_the_spec(name: str, out
     spec = parse_spec({"input": {"uris": [f"s3://{name}", "s3://a\nEND\necho $HOME"]}, "output": f"s3://{output}"}, "x")
     job = submitted(spec, installed=True)
     assert job["runtime_env"].keys() == {"env_vars"}
-    command = job["entrypoint"].replace("exec python -P -m pipelines.cli curate - --address auto <<", "exec cat <<", 1)
+    command = job["entrypoint"].replace(
+        "exec python -P -m pipelines.commands.main curate - --address auto <<", "exec cat <<", 1
+    )
     shown = subprocess.run(["sh", "-c", command], capture_output=True, check=True).stdout
     assert parse_spec(yaml.safe_load(shown.decode()), "shown") == spec
 
@@ -198,7 +200,7 @@ def test_scores_are_a_command_of_their_own(installed: bool, monkeypatch: pytest.
     jobs._connected = ray  # type: ignore[assignment]
     jobs.submit(spec, installed=installed, scoring=Scoring(("models.roles={flow: rife}", "scores.text=$(x)"), "moving"))
     words = shlex.split(ray.submitted["entrypoint"])
-    assert words[:6] == ["exec", "python", "-P", "-m", "pipelines.cli", "score"]
+    assert words[:6] == ["exec", "python", "-P", "-m", "pipelines.commands.main", "score"]
     options = ["--set=models.roles={flow: rife}", "--set=scores.text=$(x)", "--decision=moving", "--address", "auto"]
     assert words[6:] == ["s3://out", *options]
 
@@ -217,7 +219,7 @@ def test_inputs_can_be_added_to_a_dataset(installed: bool) -> None:
 def test_a_long_spec_or_one_for_a_cluster_without_clipmill_is_uploaded(films: int, installed: bool) -> None:
     uris = [f"s3://films/{k:060d}" for k in range(films)]
     job = submitted(Spec.model_validate({"input": {"uris": uris}, "output": "s3://out"}), installed)
-    assert job["entrypoint"] == "exec python -P -m pipelines.cli curate job.yaml --address auto"
+    assert job["entrypoint"] == "exec python -P -m pipelines.commands.main curate job.yaml --address auto"
     assert "working_dir" in job["runtime_env"]
     assert ("py_modules" in job["runtime_env"]) is not installed
 

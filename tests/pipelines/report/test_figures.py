@@ -4,7 +4,8 @@ import math
 
 import pytest
 
-from pipelines.report.figures import clock, count, marks, percent, size, value
+from pipelines.catalog.words.formatting import clock, count, percent, size, value
+from pipelines.report.figures import marks
 
 pytestmark = pytest.mark.quick
 

@@ -9,9 +9,10 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from curation.dataset import schema
-from pipelines.catalog.decisions.files import decide
-from pipelines.report.figures import clock, histogram, percent
+from pipelines.catalog.words.formatting import clock, percent
+from pipelines.report.figures import histogram
 from pipelines.report.page import as_json, write_report
+from tests.pipelines.decisions import decide
 from tests.synthetic import exchange_scores, make_dataset
 
 RULES: dict[str, Any] = {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.07}}

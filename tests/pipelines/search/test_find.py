@@ -13,11 +13,12 @@ from curation.decisions.clip_set import ClipSet
 from curation.decisions.rules import RulesError
 from curation.scorers.duplicates.groups import clip_vectors
 from pipelines._released import vectors
-from pipelines._released.opening import open_clip_table
+from pipelines._released.opening import open_clip_table, open_scores
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide, open_scores, read_decision
+from pipelines.catalog.decisions.files import read_decision
 from pipelines.commands.main import main
 from pipelines.search.find import Finder, Found, Question, read_picture, told
+from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset
 
 WORDS = {"dog": 0, "beach": 1, "text": 2}

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 import clipmill
 from curation.dataset.memory_cache import MemoryCache
-from curation.decisions.by_part import ClipSet
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import judge, resolve
 from curation.decisions.rules import parse_rules
 from pipelines.catalog.dataset import Dataset
@@ -24,7 +24,8 @@ from pipelines.catalog.queries import clip_list
 from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows import part_cache
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.rows.parts import ClipPart, showing
+from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.tables.tasks import showing
 from tests.pipelines.catalog.awkward import awkward_dataset
 from tests.pipelines.many_files import in_files, table_sizes
 

@@ -164,7 +164,7 @@ class Rig:
 
     def kill_driver(self, which: random.Random) -> bool:
         """Kill one `clipmill curate` on the cluster."""
-        return _kill(which, [each for each in self._processes() if "pipelines.cli curate" in _command(each)])
+        return _kill(which, [each for each in self._processes() if "pipelines.commands.main curate" in _command(each)])
 
     def kill_worker(self, which: random.Random) -> bool:
         """Kill one actor that works on sources or writes segments."""

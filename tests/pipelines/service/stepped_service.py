@@ -10,10 +10,10 @@ from starlette.testclient import TestClient
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
 from curation.fetch.input_policy import InputPolicy
-from pipelines.catalog.decisions.files import decide
 from pipelines.export.shards.write import export
 from pipelines.service.app import create_app
 from pipelines.service.jobs import Jobs
+from tests.pipelines.decisions import decide
 from tests.pipelines.fake_ray import FakeRay
 from tests.synthetic import make_dataset
 

@@ -12,8 +12,8 @@ import httpx
 import pytest
 
 from curation.fetch.input_policy import InputPolicy
-from pipelines.catalog.decisions.files import decide
 from pipelines.spec.changes import Scoring
+from tests.pipelines.decisions import decide
 from tests.pipelines.service.stepped_service import LOCAL, Service, refused
 from tests.stored.list_names import routes_of
 from tests.synthetic import make_dataset

@@ -16,15 +16,15 @@ from click.testing import CliRunner, Result
 
 import pipelines.service.client
 from curation.fetch.input_policy import InputPolicy
-from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.status.live import SILENT_S, Progress, describe, read_live, told
 from pipelines.service.client import Client, ServiceError
 from pipelines.service.jobs import Jobs
-from pipelines.service.routes import progress_of
+from pipelines.service.progress import progress_of
 from pipelines.service.tokens import TokenStore
 from pipelines.spec.changes import Scoring
+from tests.pipelines.decisions import decide
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.service_rig import free_port
 from tests.pipelines.service.service_thread import serving

@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from pipelines.service import _trainer
-from pipelines.service.jobs import JobError
+from pipelines.service._store import JobError
 
 # Loading PyTorch for each case would take most of a minute.
 STAND_IN = """

@@ -15,7 +15,8 @@ from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy, from_e
 from pipelines.api.whole_job import curate
 from pipelines.inputs.sources import find_sources
 from pipelines.inputs.uploads import delete_uploads
-from pipelines.service.jobs import JobError, Jobs
+from pipelines.service._store import JobError
+from pipelines.service.jobs import Jobs
 from pipelines.service.uploads import Uploads, stored_sizes
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process

@@ -9,12 +9,13 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
+from curation.dataset.quantities import seconds, size_bytes, write_bytes, write_seconds
 from curation.weights.remote import LocalWeights
 from pipelines.commands.curate import resolve
 from pipelines.commands.main import main
-from pipelines.commands.spec import TEMPLATE, command
+from pipelines.commands.spec import command
 from pipelines.spec import Spec, SpecError, parse_spec
-from pipelines.spec.units import seconds, size_bytes, write_bytes, write_seconds
+from pipelines.spec.spec_template import TEMPLATE
 
 pytestmark = pytest.mark.quick
 

@@ -12,12 +12,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset.schema import CLIPS, SOURCES
-from curation.dataset.segment import FinishedClip, Segment, parquet_bytes, write_segment
+from curation.dataset.segment import Segment, parquet_bytes, write_segment
 from curation.dataset.storage import Storage
+from curation.scoring.finished_clip import FinishedClip
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.store import commit, small_sources
-from pipelines.store.commit import Committer, compact, finish_compaction
+from pipelines.store.commit import Committer, compact
 from tests.examples import examples
 from tests.pipelines.job.kill_points import files
 

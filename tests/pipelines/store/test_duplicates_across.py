@@ -13,8 +13,9 @@ import webdataset
 
 from curation.dataset.schema import CLIPS
 from curation.dataset.schema import SOURCES as SOURCE_ROWS
-from curation.dataset.segment import FinishedClip, Segment, parquet_bytes, write_segment
+from curation.dataset.segment import Segment, parquet_bytes, write_segment
 from curation.scorers.duplicates import neighbours as _neighbours
+from curation.scoring.finished_clip import FinishedClip
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.spec import Spec, parse_spec

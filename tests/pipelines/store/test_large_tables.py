@@ -12,11 +12,12 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from curation.dataset.segment import FinishedClip, Segment, write_segment
+from curation.dataset.segment import Segment, write_segment
+from curation.scoring.finished_clip import FinishedClip
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.changes.join import join
 from pipelines.changes.merging import _clips
 from pipelines.changes.merging.merge import Options, merge
@@ -24,11 +25,12 @@ from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.export.shards.write import export
 from pipelines.job._stored_clips import unscored_clips
-from pipelines.job.preflight import open_output
+from pipelines.job.output import open_output
 from pipelines.spec import Spec, parse_spec
 from pipelines.store import commit
 from pipelines.store.commit import Committer, compact
 from pipelines.store.duplicates import near_duplicates_of
+from tests.pipelines.decisions import decide
 from tests.pipelines.job.kill_points import files, killed
 from workers.tasks import using
 
@@ -49,7 +51,7 @@ def spec_of(root: Path) -> Spec:
 def add(root: Path, videos: range, copy_of: int | None = None, **columns: Any) -> Dataset:
     """A job in miniature. `copy_of`: the video whose first clip the first clips of these show too, for longer."""
     dataset = Dataset(open_output(spec_of(root)).root)
-    commit.finish_compaction(dataset)
+    finish_compaction(dataset)
     committer, known = Committer(dataset, flush_rows=1), dataset.committed_ids()
     for video in videos:
         source, uri = hashlib.md5(bytes([video])).hexdigest(), f"/videos/{video}.mp4"

@@ -8,11 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from curation.dataset.segment import FinishedClip, Segment, write_segment
+from curation.dataset.segment import Segment, write_segment
 from curation.dataset.storage import Storage
+from curation.scoring.finished_clip import FinishedClip
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.store import small_sources
-from pipelines.store.commit import Committer, compact, finish_compaction
+from pipelines.store.commit import Committer, compact
 from tests.pipelines.job.kill_points import before_each_change, files
 
 LARGE = 7  # the source whose clips are too many bytes

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import decide
 from pipelines.trainers import write
 from pipelines.trainers.plan import DELETED
 from pipelines.trainers.run import Order, export_for, preview
+from tests.pipelines.decisions import decide
 from tests.synthetic import Row, make_dataset, mp4
 
 THREE = Order("musubi-tuner", "all", lengths=(25,))

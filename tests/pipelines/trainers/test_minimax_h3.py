@@ -16,7 +16,6 @@ import yaml
 from click.testing import CliRunner
 
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.commands.main import main
 from pipelines.spec.changes import job_models
 from pipelines.trainers import lengths
@@ -25,6 +24,7 @@ from pipelines.trainers.run import Order, export_for, preview
 from pipelines.trainers.target import Bucket
 from tests.chat_server import MODEL, ChatServer, said, serving
 from tests.media.sounds import video_with
+from tests.pipelines.decisions import decide
 from tests.synthetic import Row, make_dataset
 
 SECONDS = 11

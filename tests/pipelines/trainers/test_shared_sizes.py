@@ -14,13 +14,13 @@ from hypothesis import strategies as st
 
 from curation.clips.delivery import Box
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.choices import corrections
 from pipelines.trainers import sizes
 from pipelines.trainers._shared_sizes import Shape, Sizing
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.run import Order, export_for, preview
+from tests.pipelines.decisions import decide
 from tests.sweeps import with_long
 from tests.synthetic import Row, make_dataset, mp4
 

@@ -19,12 +19,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import decide
 from pipelines.trainers import lengths, sizes
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.run import Order, export_for, preview
 from pipelines.trainers.target import MODELS, WAN
 from pipelines.trainers.write import write
+from tests.pipelines.decisions import decide
 from tests.pipelines.export.cropping import flawed_dataset
 from tests.synthetic import Row, make_dataset, mp4
 

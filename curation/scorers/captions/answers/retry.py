@@ -4,8 +4,8 @@ from dataclasses import replace
 
 from curation.errors import CannotScore
 from curation.scorers.captions.answers._language import NAMES, languages_for
+from curation.scorers.captions.answers.written import Written
 from curation.scorers.captions.asking import Question, Result
-from curation.scorers.captions.caption_flaws import Written
 
 _FLAW_OF_ERROR = {
     "empty_caption": "empty",

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.scorers.captions.answers.check import checked
-from curation.scorers.captions.caption_flaws import Written
+from curation.scorers.captions.answers.written import Written
 from curation.scorers.captions.prompts import presets
 
 PROMPT = presets()["short"]

@@ -10,7 +10,8 @@ import pytest
 from curation.scorers.captions import _attempts, _routing, chat, chat_api
 from curation.scorers.captions.asking import Question
 from curation.weights.registry import load
-from pipelines.job.preflight import Refused, check_weights
+from pipelines.errors import Refused
+from pipelines.job.preflight import check_weights
 from pipelines.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, said, serving
 

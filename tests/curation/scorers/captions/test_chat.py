@@ -12,13 +12,14 @@ import pytest
 
 from curation._released.model_stages import CaptionStage
 from curation._released.stages import run
-from curation.dataset.segment import FinishedClip
 from curation.decisions.lacking import measures
 from curation.errors import CannotScore
 from curation.scorers.captions import _attempts, chat_api
 from curation.scorers.captions.prompts import PROMPT_OF, presets, prompt
+from curation.scoring.finished_clip import FinishedClip
 from curation.weights.registry import load
-from pipelines.job.preflight import Refused, check_weights
+from pipelines.errors import Refused
+from pipelines.job.preflight import check_weights
 from pipelines.spec import SpecError, parse_spec
 from tests.chat_server import KEY, MODEL, ChatServer, Reply, said, serving
 from tests.curation.clip_bytes import mp4

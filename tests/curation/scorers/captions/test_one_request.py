@@ -18,7 +18,8 @@ from curation.scorers.captions.asking import TimedFrames
 from curation.scoring.loaded import load as load_task
 from curation.scoring.scorer import ClipInput, Context
 from curation.weights.registry import load
-from pipelines.job.preflight import Refused, check_weights
+from pipelines.errors import Refused
+from pipelines.job.preflight import check_weights
 from pipelines.spec import SpecError, parse_spec
 from tests.chat_server import MODEL, ChatServer, in_schema, said, serving
 from tests.curation.clip_bytes import mp4

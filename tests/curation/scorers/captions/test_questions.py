@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 
 from curation.scorers.captions import chat_api
-from curation.scorers.captions.chat import ChatCaptioner, Question
+from curation.scorers.captions.asking import Question
+from curation.scorers.captions.chat import ChatCaptioner
 from tests.chat_server import MODEL, ChatServer, said, serving
 
 pytestmark = pytest.mark.quick
