@@ -40,7 +40,7 @@ def _class(offered: type) -> Iterator[str]:
     yield _docstring(offered)
     if attributes := _class_attributes(offered):
         yield table("Attribute, Default, Meaning", attributes) + "\n"
-    for name, member in _members(offered).items():
+    for name, member in members(offered).items():
         yield f"### {offered.__name__}.{name}\n\n"
         if isinstance(member, property):
             yield _docstring(member)
@@ -59,7 +59,7 @@ def _class_attributes(offered: type) -> list[list[str]]:
     return rows
 
 
-def _members(offered: type) -> dict[str, Any]:
+def members(offered: type) -> dict[str, Any]:
     """Return the public methods and properties, without those that it inherits from Python's own classes."""
     found = {}
     for base in reversed(offered.__mro__):

@@ -1,5 +1,4 @@
-"""What a version of Clipmill says about a dataset or an export, as JSON data. It uses only released names, so a release
-and today's code can both be asked."""
+"""What a version of Clipmill says about a dataset or an export, as JSON data that later versions must match."""
 
 import io
 import json
@@ -11,6 +10,7 @@ import av
 import numpy as np
 import pytest
 from click.testing import CliRunner
+from PIL import Image
 
 import clipmill
 from pipelines.commands.main import main
@@ -60,6 +60,11 @@ def of_trainer_folder(folder: Path) -> dict[str, Any]:
     }
 
 
+def of_frames(folder: Path) -> np.ndarray:
+    """The frames that `clipmill sample` wrote as images."""
+    return np.stack([np.array(Image.open(path), int) for path in sorted(folder.iterdir())])
+
+
 def approximately(answer: Any, key: str = "") -> Any:
     """The answer, to be compared with another by `==`."""
     if key == "brightness":
@@ -80,10 +85,15 @@ def _of_decision(kept: clipmill.Clips) -> dict[str, list[str]]:
 
 
 def _of_video(data: bytes) -> dict[str, Any]:
-    """The brightness of its first and last frame says which frames of the source these are."""
+    """The shape is as a player shows it. The brightness of its ends says which frames of the source these are."""
     with av.open(io.BytesIO(data)) as container:
-        frames = np.stack([frame.to_ndarray(format="gray") for frame in container.decode(video=0)])
-    return {"shape": list(frames.shape), "brightness": [round(float(frames[k].mean()), 2) for k in (0, -1)]}
+        pixel_aspect = container.streams.video[0].sample_aspect_ratio or 1
+        frames = list(container.decode(video=0))
+    size = [frames[0].height, round(frames[0].width * pixel_aspect)]
+    if frames[0].rotation % 180:
+        size.reverse()
+    brightness = [round(float(frames[k].to_ndarray(format="gray").mean()), 2) for k in (0, -1)]
+    return {"shape": [len(frames), *size], "brightness": brightness}
 
 
 def _ids(clips: clipmill.Clips) -> list[str]:

@@ -20,7 +20,8 @@ def without_jump_cuts(request, monkeypatch):
     Their square jumps back when it reaches the frame's edge. Since 0.10, that is an uncertain jump cut.
     """
     if finds_jump_cuts(request):
-        monkeypatch.setattr(margins, "_LIKELY", 0.2)  # 0.10 also trimmed a shot at a confidence of 0.1
+        if "a3424b7" in request.node.name:
+            monkeypatch.setattr(margins, "_LIKELY", 0.2)  # 0.10 also trimmed a shot at a confidence of 0.1
         return
     transitions = detector.transitions
     monkeypatch.setattr(detector, "transitions", lambda thumbs, rate, _: (transitions(thumbs, rate, 0.95)[0], []))

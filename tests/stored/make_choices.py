@@ -1,6 +1,4 @@
-"""Makes datasets with everything that a person can decide about footage: `tests/stored/choices/COMMIT.tar.xz`.
-
-python -m tests.stored.make_choices          # in a checkout of the release, with its own environment
+"""The sample of datasets with everything that a person can decide about footage.
 
 videos/, large-videos/    one shot each, cut into clips of 2 s; every frame is brighter than the one before
 corrected/                trims, splits, joins, crops, edits, tags, a set, a joined column, a split, a removal
@@ -14,7 +12,6 @@ answers.json              what the release says about all these, and about them 
 import json
 import shutil
 import subprocess
-import tempfile
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -27,8 +24,7 @@ from tests.model.training.training_shards import encode, moving_square
 from tests.pipelines.job.in_process import in_process
 from tests.stored import answers
 from tests.stored.answers import run
-from tests.stored.list_names import release
-from tests.stored.stored import PLACE, alone, pack
+from tests.stored.stored import PLACE
 
 DATASETS = ("corrected", "spans", "part-a", "part-b", "merged", "large")
 EXPORTED = ("corrected", "spans", "merged")
@@ -51,9 +47,8 @@ videos/5.mp4,2,4,the end of 5
 """
 
 
-def main() -> None:
-    """Make everything, ask the release about it, and pack it."""
-    with alone() as place, in_process(), tempfile.TemporaryDirectory() as folder:
+def make(place: Path) -> Path:
+    with in_process():
         draw_videos(place / "videos", range(7))
         draw_videos(place / "large-videos", range(10, 20))
         add_audio(place / "videos/0.mp4")
@@ -61,9 +56,9 @@ def main() -> None:
         take_spans(place)
         merge(place)
         make_large(place)
-        stored = shutil.copytree(place, Path(folder) / "stored")
-        (stored / "answers.json").write_text(json.dumps(ask(place), indent=1, sort_keys=True))
-        pack(stored, Path(__file__).parent / "choices" / f"{release()}.tar.xz")
+        packed = shutil.copytree(place, place / "packed")  # asking changes the datasets
+        (packed / "answers.json").write_text(json.dumps(ask(place), indent=1, sort_keys=True))
+    return packed
 
 
 def trainer_export(name: str) -> tuple[object, ...]:
@@ -213,7 +208,3 @@ def make_large(place: Path) -> None:
 def export(out: Path) -> None:
     run("export", out)
     run(*trainer_export(out.name))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,6 +1,4 @@
-"""Makes a dataset with the layout of a large one: `tests/stored/large/COMMIT.tar.xz`.
-
-python -m tests.stored.make_large          # in a checkout of the release, with its own environment
+"""The sample of a dataset with the layout of a large one.
 
 videos/        fifteen videos of two shots each
 dataset/       twelve of them, curated in two runs, with a table file for each; a split, edits, a removal and shards
@@ -22,15 +20,12 @@ from pipelines.job.status.live import Progress
 from pipelines.spec import read_spec
 from tests.model.training.training_shards import encode, moving_square
 from tests.stored.answers import of_dataset, of_shards, run
-from tests.stored.list_names import release
-from tests.stored.stored import alone, pack
 
 RULES = {"rules": {"motion.coarse": {"drop_lowest": "25%"}, "validation_split": {"fraction": "25%"}}}
 
 
-def main() -> None:
-    """Make everything, and pack it."""
-    with alone() as place, mock.patch("pipelines.store.commit.ROWS_PER_FILE", 1):
+def make(place: Path) -> Path:
+    with mock.patch("pipelines.store.commit.ROWS_PER_FILE", 1):
         dataset, stopped = place / "dataset", place / "stopped"
         make_dataset(place)
         answers = {"dataset": of_dataset(dataset), "shards": of_shards(dataset / "shards/moving")}
@@ -48,7 +43,7 @@ def main() -> None:
         untouched.rename(stopped)
 
         (place / "answers.json").write_text(json.dumps(answers))
-        pack(place, Path(__file__).parent / "large" / f"{release()}.tar.xz")
+    return place
 
 
 def make_dataset(place: Path) -> None:
@@ -94,7 +89,3 @@ def interrupt(progress: Progress) -> None:
     """Stop the job after its first new video."""
     if progress.sources_done > progress.earlier:
         raise KeyboardInterrupt
-
-
-if __name__ == "__main__":
-    main()

@@ -1,6 +1,4 @@
-"""Makes what a release stores, for the releases after it to open: `tests/stored/COMMIT.tar.xz`.
-
-python -m tests.stored.make_stored          # in a checkout of the release, with its own environment; minutes
+"""The main sample of a release: what a job, a person, the trainer and the service store.
 
 films/                three films of drawn squares: three shots, two, and one without a cut
 dataset/              they, curated with the offline models; two decisions, exported and reported
@@ -30,8 +28,7 @@ from pipelines.job.status.live import Progress
 from pipelines.spec import parse_spec
 from tests.model.training.training_shards import encode, moving_square
 from tests.pipelines.service.service_rig import Rig
-from tests.stored.list_names import release
-from tests.stored.stored import SAMPLE, alone, pack
+from tests.stored.stored import SAMPLE
 
 FILMS = {"one-shot.mp4": (1,), "three-shots.mp4": (2, 3, 4), "two-shots.mp4": (5, 6)}
 CLIPS = {"min": "1 s", "max": "4 s"}
@@ -41,18 +38,15 @@ TRAINED = r"(conv_in|conv_out|add_embedding)\..*"
 """Few of the weights: a checkpoint holds each four times over, and they do not pack."""
 
 
-def main() -> None:
-    """Make everything, and pack it."""
-    os.environ |= {"RAY_USAGE_STATS_ENABLED": "0", "HF_HUB_OFFLINE": "1", "OMP_NUM_THREADS": "1"}
-    with alone() as place:
-        draw_films(place / "films")
-        make_dataset(place)
-        edit_a_dataset(place)
-        stop_a_job(place)
-        make_model(place)
-        stop_a_training(place)
-        serve_jobs(place)
-        pack(place, Path(__file__).with_name(f"{release()}.tar.xz"))
+def make(place: Path) -> Path:
+    draw_films(place / "films")
+    make_dataset(place)
+    edit_a_dataset(place)
+    stop_a_job(place)
+    make_model(place)
+    stop_a_training(place)
+    serve_jobs(place)
+    return place
 
 
 def clipmill(*arguments: object) -> None:
@@ -176,7 +170,3 @@ def serve_jobs(place: Path) -> None:
     os.environ["CLIPMILL_TOKENS"] = str(folder / "tokens.json")
     command = [Path(sys.executable).with_name("clipmill"), "token", "make", "ann", "--role", "submit"]
     (folder / "token.txt").write_text(subprocess.run(command, check=True, capture_output=True, text=True).stdout)
-
-
-if __name__ == "__main__":
-    main()

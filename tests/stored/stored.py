@@ -2,7 +2,6 @@
 
 import fcntl
 import shutil
-import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,10 +10,11 @@ import pytest
 
 PLACE = Path("/tmp/clipmill-released")
 """The same folder on every machine."""
-ARCHIVES = sorted(Path(__file__).parent.glob("*.tar.xz"))
-"""One for each release, called by its commit; `tests.stored.make_stored` makes them."""
-NEWEST = Path(__file__).with_name("a3424b7.tar.xz")
-_WITH_JUMP_CUTS = ("a3424b7",)
+HERE = Path(__file__).parent
+ARCHIVES = sorted(HERE.glob("*.tar.xz"))
+"""One for each release, called by its commit; `tests.stored.make` makes them."""
+NEWEST = HERE / "3bdbaa6.tar.xz"
+_WITH_JUMP_CUTS = ("a3424b7", "3bdbaa6")
 
 SAMPLE = ["image-to-video", "--model", f"{PLACE}/model", "--image", f"{PLACE}/picture.png"]
 SAMPLE += ["--seed", "5", "--steps", "2", "--size", "48x32"]
@@ -45,17 +45,3 @@ def unpacked(archive: Path) -> Iterator[Path]:
     with alone() as folder:
         shutil.unpack_archive(archive, folder)
         yield folder
-
-
-def pack(place: Path, archive: Path) -> None:
-    """All of it without owners and times, so that it tells nothing of the machine."""
-
-    def plain(member: tarfile.TarInfo) -> tarfile.TarInfo:
-        member.uid = member.gid = member.mtime = 0
-        member.uname = member.gname = ""
-        return member
-
-    with tarfile.open(archive, "w:xz", preset=9) as tar:
-        for path in sorted(place.iterdir()):
-            tar.add(path, path.name, filter=plain)
-    print(f"{archive}: {archive.stat().st_size / 1e6:.1f} MB")

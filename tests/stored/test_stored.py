@@ -14,7 +14,6 @@ import webdataset
 import yaml
 from click.testing import CliRunner
 from fastapi import FastAPI
-from PIL import Image
 from starlette.testclient import TestClient
 
 from curation.decisions.rules import parse_rules
@@ -32,9 +31,10 @@ from pipelines.spec import Spec
 from tests import media
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
+from tests.stored.answers import of_frames
 from tests.stored.stored import ARCHIVES, NEWEST, SAMPLE, unpacked
 
-WITH_ALL_SCORES = ()  # releases after which no default score was added
+WITH_ALL_SCORES = ("3bdbaa6",)  # releases after which no default score was added
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -183,13 +183,9 @@ def test_exported_shards_open_in_webdataset_and_in_the_trainer(place: Path) -> N
 
 def test_a_model_makes_the_same_video_from_the_same_seed(place: Path) -> None:
     clipmill("sample", *SAMPLE, "-o", place / "now")
-    before, now = (_pictures(place / folder) for folder in ("sampled", "now"))
+    before, now = (of_frames(place / folder) for folder in ("sampled", "now"))
     assert before.shape == now.shape
     assert np.abs(before - now).max() <= 2, "of 255; processors round differently"
-
-
-def _pictures(folder: Path) -> np.ndarray:
-    return np.stack([np.array(Image.open(path), int) for path in sorted(folder.iterdir())])
 
 
 def test_a_training_run_opens_in_the_dashboard(place: Path) -> None:

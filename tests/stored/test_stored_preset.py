@@ -14,7 +14,7 @@ from pipelines.job.saved_rules import filters_in
 from pipelines.spec import parse_spec
 from pipelines.spec.former_models import with_former_models
 from tests.pipelines.job.in_process import in_process
-from tests.stored.make_preset import CURATE, pan
+from tests.stored.make_datasets import CURATE, pan
 from tests.stored.stored import NEWEST, unpacked
 from tests.stored.test_stored_jobs import clip_ids, run
 

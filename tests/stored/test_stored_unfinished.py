@@ -13,7 +13,7 @@ from curation.fetch.input_policy import VARIABLE, InputPolicy
 from pipelines.service.jobs import Jobs
 from tests.pipelines.fake_ray import FakeRay
 from tests.stored.answers import approximately, of_dataset, of_shards, run
-from tests.stored.make_unfinished import trained_weights
+from tests.stored.make_additions import trained_weights
 from tests.stored.stored import unpacked
 
 ARCHIVES = sorted(Path(__file__).with_name("unfinished").glob("*.tar.xz"))

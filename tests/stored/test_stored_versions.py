@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.stored.answers import approximately, of_shards, run
-from tests.stored.make_versions import search_by_index
+from tests.stored.make_additions import search_by_index
 from tests.stored.stored import unpacked
 
 ARCHIVES = sorted(Path(__file__).with_name("versions").glob("*.tar.xz"))

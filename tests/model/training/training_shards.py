@@ -15,7 +15,14 @@ import numpy as np
 from PIL import Image
 
 
-def encode(frames: np.ndarray, rate: int = 12, form: str = "mp4", codec: str = "libx264") -> bytes:
+def encode(
+    frames: np.ndarray,
+    rate: int = 12,
+    form: str = "mp4",
+    codec: str = "libx264",
+    rotation: int = 0,
+    pixel_aspect: Fraction | None = None,
+) -> bytes:
     """RGB uint8 (T, H, W, 3) as an mp4 (or `form`) with closed GOPs of 6 frames and B-frames."""
     buffer = io.BytesIO()
     with av.open(buffer, "w", format=form) as container:
@@ -25,6 +32,10 @@ def encode(frames: np.ndarray, rate: int = 12, form: str = "mp4", codec: str = "
         stream.height, stream.width = frames.shape[1:3]
         stream.pix_fmt = "yuv420p"
         stream.time_base = Fraction(1, rate)
+        if rotation:
+            stream.set_display_rotation(rotation)
+        if pixel_aspect:
+            stream.codec_context.sample_aspect_ratio = pixel_aspect
         for array in frames:
             container.mux(stream.encode(av.VideoFrame.from_ndarray(array, format="rgb24")))
         container.mux(stream.encode())

@@ -20,7 +20,7 @@ from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
 from tests.pipelines.export.long_clips import long_dataset
 from tests.pipelines.fake_ray import FakeRay
-from tests.stored.list_names import routes_of
+from tests.stored.documented import routes_of
 
 USERS = {"reader": "read", "stranger": "submit", "owner": "submit", "admin": "admin"}
 

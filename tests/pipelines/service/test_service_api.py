@@ -15,7 +15,7 @@ from curation.fetch.input_policy import InputPolicy
 from pipelines.spec.changes import Scoring
 from tests.pipelines.decisions import decide
 from tests.pipelines.service.stepped_service import LOCAL, Service, refused
-from tests.stored.list_names import routes_of
+from tests.stored.documented import routes_of
 from tests.synthetic import make_dataset
 
 
