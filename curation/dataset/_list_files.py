@@ -5,11 +5,10 @@ import io
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from itertools import islice
 from typing import IO, Any
 
 from curation.dataset._list_limits import Limited, TooLarge, expanded_limit
-from curation.dataset.encodings import code_page, likely_code_page, unicode_encoding
+from curation.dataset.encodings import encoding_of, is_unicode
 
 _JSON = ("json", "jsonl", "ndjson")
 _PLAYLISTS = ("m3u", "m3u8")
@@ -17,8 +16,7 @@ _WORKBOOKS = ("xlsx", "xlsm", "xlsb", "xls", "ods")
 SUFFIXES = frozenset(("csv", "tsv", "tab", "txt", "parquet", *_JSON, *_PLAYLISTS, *_WORKBOOKS))
 """Of lists; `.gz` may follow."""
 
-_HEAD_BYTES = 1 << 16
-_SAMPLE_LINES = 200  # that are not ASCII, by which a code page is recognised
+_SAMPLE_BYTES = 1 << 16  # by which the encoding is recognised
 
 
 class ListError(ValueError):
@@ -55,7 +53,7 @@ def open_list(
             limited = io.BufferedReader(Limited(file, suffix in _JSON, most_bytes), 1 << 16)
             with _decoded(limited, name, say, page) as text:
                 yield "json" if suffix in _JSON else "playlist" if suffix in _PLAYLISTS else "text", text
-        except UnicodeDecodeError as error:
+        except UnicodeError as error:
             raise ListError(f"{name}: not a readable list ({error})") from None
         except TooLarge as error:
             raise ListError(f"{name}: {error}") from None
@@ -63,33 +61,16 @@ def open_list(
 
 def _decoded(file: IO[bytes], name: str, say: Callable[[str], None], page: str | None) -> io.TextIOWrapper:
     """`page`: the encoding, if the list is not Unicode."""
-    encoding = unicode_encoding(file.read(_HEAD_BYTES))
+    head = file.read(_SAMPLE_BYTES)
     file.seek(0)
-    encoding = encoding or _utf_8_or_code_page(file, name, say, page)
+    # A long list may begin with any number of ASCII lines, which say nothing of its encoding.
+    telling = ((number, line) for number, line in enumerate(file, 1) if not line.isascii() or b"\0" in line)
+    number, line = next(telling, (0, b""))
+    sample = head if line in head else line + file.read(_SAMPLE_BYTES)
+    encoding = encoding_of(sample, page)
+    if line and not (is_unicode(encoding) or page):
+        shown = line.decode(encoding, "replace").strip()[:60]
+        way_out = "If that is wrong, save the list as UTF-8"
+        say(f"{name}, line {number}: not UTF-8; read as {encoding}, it says {shown!r}. {way_out}")
     file.seek(0)
     return io.TextIOWrapper(file, encoding, newline="")
-
-
-def _utf_8_or_code_page(file: IO[bytes], name: str, say: Callable[[str], None], page: str | None) -> str:
-    lines = ((number, line) for number, line in enumerate(file, 1) if not line.isascii())
-    earlier: list[bytes] = []
-    for number, line in lines:
-        try:
-            line.decode()
-            earlier = earlier or [line]
-            continue
-        except UnicodeDecodeError:
-            if page:
-                return page
-        where, text = f"{name}, line {number}", line.decode(errors="replace")
-        sample = b"".join([*earlier, line, *(later for _, later in islice(lines, _SAMPLE_LINES))])
-        page = code_page(sample)  # a few bytes of East Asian text are often valid UTF-8 too
-        if page is None and (earlier or text.count("\ufffd") < sum(each > "\x7f" for each in text) / 2):
-            raise ListError(f"{where}: damaged: the list is UTF-8, but for some bytes of this line")
-        page = page or likely_code_page(sample)
-        if page is None:
-            raise ListError(f"{where}: not UTF-8, and its encoding is not certain; save the list as UTF-8")
-        shown = line.decode(page, "replace").strip()[:60]
-        say(f"{where}: not UTF-8; read as {page}, it says {shown!r}. If that is wrong, save the list as UTF-8")
-        return page
-    return "utf-8-sig"

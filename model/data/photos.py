@@ -16,7 +16,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from curation.dataset.encodings import code_page, is_text, unicode_encoding
+from curation.dataset.encodings import encoding_of
 from curation.dataset.storage import REQUESTS_AT_ONCE
 from curation.plural import plural
 from model.data.decode import CannotRead, upright_size
@@ -111,19 +111,13 @@ def _upright_size(url: str) -> tuple[int, int]:
 
 def _caption(folder: InputStorage, name: str) -> str:
     """Read a caption as any editor may have saved it. Raises CannotRead."""
-    fault = CannotRead("the caption is not text in a known encoding; save it as UTF-8")
     if folder.size(name) > _LONGEST_CAPTION_BYTES:
         raise CannotRead("the caption's file is larger than 1 MiB")
     data = folder.read(name)
     try:
-        text = data.decode(unicode_encoding(data) or "utf-8-sig") if data else ""
-    except UnicodeDecodeError:
-        page = code_page(data)
-        if page is None:
-            raise fault from None
-        text = data.decode(page)
-    if not is_text(text):
-        raise fault
+        text = data.decode(encoding_of(data))
+    except UnicodeError:
+        raise CannotRead("the caption is not text in a known encoding; save it as UTF-8") from None
     return " ".join(text.split())
 
 

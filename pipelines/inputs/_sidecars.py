@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from curation.dataset.caption_cells import caption_in
-from curation.dataset.encodings import code_page, is_text, unicode_encoding
+from curation.dataset.encodings import encoding_of, is_unicode
 from curation.dataset.list_layout import flattened, plain_name
 from curation.fetch import web_page as _web_page
 from curation.fetch.input_policy import Forbidden
@@ -18,7 +18,6 @@ _NEWER_SUFFIXES = (".text", ".prompt", ".prompt.txt", ".caption.txt")  # read si
 SUFFIXES = (".info.json", ".json", *_NEWER_SUFFIXES, ".caption", ".txt")
 """Of two values for one column, the later file's counts."""
 _OTHER_KEYS = ("dense_caption", "captions", "text", "txt", "prompt", "cap")  # of a caption, as in lists
-_SAMPLE_BYTES = 1 << 16  # by which a code page is recognised
 
 Files = Mapping[str, bytes | str]
 """Sidecars by name: their content, or why it could not be read."""
@@ -122,20 +121,10 @@ def _text(data: bytes | str, reading: Reading) -> str:
 
 def decoded(data: bytes, reading: Reading) -> str:
     """The text of a file in any encoding. Raises ValueError."""
-    try:
-        text = data.decode(unicode_encoding(data) or "utf-8-sig")
-    except UnicodeDecodeError:
-        sample = data if len(data) <= _SAMPLE_BYTES else data[:_SAMPLE_BYTES].rpartition(b" ")[0]
-        page = reading.options.encoding or code_page(sample)
-        if page is None:
-            raise ValueError("it is not UTF-8, and its encoding is not certain; set input.encoding") from None
-        if not reading.options.encoding:
-            reading.say(f"some sidecars are not UTF-8 and were read as {page}; if that is wrong, set input.encoding")
-        text = data.decode(page)
-    text = text.rstrip("\0\x1a")  # padding, and the end-of-file mark of DOS
-    if not is_text(text):
-        raise ValueError("it is not text, or it is damaged")
-    return text
+    encoding = encoding_of(data, reading.options.encoding)
+    if not (is_unicode(encoding) or data.isascii() or reading.options.encoding):
+        reading.say(f"some sidecars are not UTF-8 and were read as {encoding}; if that is wrong, set input.encoding")
+    return data.decode(encoding).rstrip("\0\x1a")  # padding, and the end-of-file mark of DOS
 
 
 def _cells(name: str, text: str) -> dict[str, Any]:

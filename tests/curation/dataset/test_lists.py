@@ -3,7 +3,6 @@
 import gzip
 import io
 import json
-import locale
 from pathlib import Path
 
 import pyarrow as pa
@@ -42,8 +41,7 @@ def read(data: bytes, name: str, *columns: str) -> list[tuple[str | None, ...]]:
         'uri\tcaption\nété à Nice.mp4\ta dog, running\nb.mp4\t"two ""big"" waves"\n'.encode(),
     ],
 )
-def test_a_table_means_the_same_however_it_was_saved(data: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(locale, "getlocale", lambda *_: ("fr_FR", "UTF-8"))
+def test_a_table_means_the_same_however_it_was_saved(data: bytes) -> None:
     for name in ("list.csv", "list.tsv", "list.txt"):
         assert read(data, name) == ROWS
 
@@ -116,8 +114,7 @@ def test_columns_that_are_missing_are_told_with_those_that_are_there() -> None:
             read(data, name, "uri")
 
 
-def test_a_code_page_is_that_of_the_machines_language_and_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(locale, "getlocale", lambda *_: ("ru_RU", "UTF-8"))
+def test_a_code_page_is_reported_with_the_line_as_it_was_read() -> None:
     said: list[str] = []
     (table,) = read_list(io.BytesIO("uri\nсобака.mp4\n".encode("cp1251")), "l.csv", ["uri"], say=said.append)
     assert table["uri"].to_pylist() == ["собака.mp4"]
@@ -125,8 +122,14 @@ def test_a_code_page_is_that_of_the_machines_language_and_is_said(monkeypatch: p
         "l.csv, line 2: not UTF-8; read as cp1251, it says 'собака.mp4'. If that is wrong, save the list as UTF-8"
     ]
     damaged = "uri\nсобака.mp4\nкошка.mp4\n".encode()[:-8] + b"\xff.mp4\n"
-    with pytest.raises(ListError, match="line 3: damaged: the list is UTF-8"):
-        read(damaged, "l.csv", "uri")
+    list(read_list(io.BytesIO(damaged), "l.csv", ["uri"], say=said.append))
+    assert said[1].startswith("l.csv, line 2: not UTF-8; read as")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "cp1251", "utf-16-le"])
+def test_the_encoding_may_show_only_at_the_end_of_a_long_list(encoding: str) -> None:
+    text = "uri\n" + "a.mp4\n" * 50_000 + "собака на улице.mp4\n"
+    assert read(text.encode(encoding), "l.csv", "uri")[-1] == ("собака на улице.mp4",)
 
 
 def test_lists_are_known_by_their_names() -> None:

@@ -1,6 +1,5 @@
 """Captions and lists in other encodings, and numbers and times in other spellings."""
 
-import locale
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +13,9 @@ CAPTIONS = [
     ("gbk", "高速公路上的汽车"),
     ("cp950", "高速公路上的汽車"),
     ("cp932", "高速道路の車"),
+    ("iso2022_jp", "車です"),
+    ("cp949", "고속도로 위의 자동차"),
+    ("cp1250", "řeka"),
     ("cp1251", "машины на шоссе"),
     ("koi8-r", "машины на шоссе"),
     ("cp1253", "αυτοκίνητα στον δρόμο"),
@@ -23,14 +25,9 @@ CAPTIONS = [
     ("cp1252", "a \u201cfast\u201d car \u2013 30 °C"),
     ("utf-16", "高速道路の車"),
     ("utf-16-le", "машины на шоссе"),
-    ("utf-16-be", "cars"),
+    ("utf-16-be", "cars on a road"),
     ("utf-32", "cars 车"),
 ]
-
-
-@pytest.fixture(autouse=True)
-def _english_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(locale, "getlocale", lambda *_: ("en_US", "UTF-8"))
 
 
 def caption_of(folder: Path, name: str, data: bytes, said: list[str] | None = None, **keys: Any) -> str | None:
@@ -44,32 +41,29 @@ def caption_of(folder: Path, name: str, data: bytes, said: list[str] | None = No
 @pytest.mark.parametrize(
     ("name", "form"), [("a.txt", "%s"), ("a.json", '{"caption": "%s"}'), ("list.csv", "uri,caption\r\na.mp4,%s\r\n")]
 )
-def test_an_encoding_that_is_certain_is_read(tmp_path: Path, name: str, form: str, encoding: str, caption: str) -> None:
+def test_the_encoding_is_detected(tmp_path: Path, name: str, form: str, encoding: str, caption: str) -> None:
     assert caption_of(tmp_path, name, (form % caption).encode(encoding)) == caption
 
 
-@pytest.mark.parametrize(("encoding", "caption"), [("cp949", "고속도로 위의 자동차"), ("cp1250", "řeka")])
-def test_one_that_is_not_gives_no_caption_until_it_is_named(tmp_path: Path, encoding: str, caption: str) -> None:
+@pytest.mark.parametrize(("name", "form"), [("a.txt", "%s"), ("list.csv", "uri,caption\na.mp4,%s\n")])
+def test_a_code_page_is_reported_and_can_be_named(tmp_path: Path, name: str, form: str) -> None:
     said: list[str] = []
-    assert caption_of(tmp_path, "a.txt", caption.encode(encoding), said) is None
-    assert "a.txt: this sidecar is ignored: it is not UTF-8, and its encoding is not certain" in said[0]
-    assert caption_of(tmp_path, "a.txt", caption.encode(encoding), encoding=encoding) == caption
-    assert caption_of(tmp_path, "a.txt", caption.encode(), encoding=encoding) == caption
+    caption = "Autos auf der Straße"
+    assert caption_of(tmp_path, name, (form % caption).encode("cp850"), said) != caption
+    assert "not UTF-8" in said[0]
+    for encoding in ("cp850", "utf-8", "utf-16"):
+        assert caption_of(tmp_path, name, (form % caption).encode(encoding), encoding="cp850") == caption
 
 
-def test_such_a_list_is_refused_unless_the_machines_language_decides(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    data = "uri,caption\na.mp4,고속도로 위의 자동차\n".encode("cp949")
-    with pytest.raises(InputError, match="line 2: not UTF-8, and its encoding is not certain"):
-        caption_of(tmp_path, "list.csv", data)
-    assert caption_of(tmp_path, "list.csv", data, encoding="cp949") == "고속도로 위의 자동차"
-    monkeypatch.setattr(locale, "getlocale", lambda *_: ("ko_KR", "UTF-8"))
-    assert caption_of(tmp_path, "list.csv", data) == "고속도로 위의 자동차"
+@pytest.mark.parametrize("data", [b"a car", b"a car\x1a", "a car".encode("utf-16") + b"\0\0"])
+def test_plain_text_and_its_padding_cause_no_warning(tmp_path: Path, data: bytes) -> None:
+    said: list[str] = []
+    assert caption_of(tmp_path, "a.txt", data, said) == "a car"
+    assert said == []
 
 
-@pytest.mark.parametrize("data", ["车在路上".encode()[:-1], "車です".encode("iso2022_jp"), b"\x00\x05\x16\x07" * 9])
-def test_a_damaged_sidecar_is_no_caption(tmp_path: Path, data: bytes) -> None:
+@pytest.mark.parametrize("data", ["车在路上".encode()[:-1], "cars".encode("utf-16-be"), b"\x00\x05\x16\x07" * 9])
+def test_a_sidecar_that_is_damaged_or_not_recognized_is_no_caption(tmp_path: Path, data: bytes) -> None:
     assert caption_of(tmp_path, "a.txt", data) is None
 
 
