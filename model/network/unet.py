@@ -16,7 +16,6 @@ import torch
 from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
-from . import onednn
 from .attention import VideoTransformer
 from .embedding import EmbeddingMLP, sinusoid
 from .resnet import Downsample, Upsample, VideoResBlock, channels_last, silu
@@ -253,14 +252,6 @@ class VideoUNet(nn.Module):
         limit.accumulated_recompile_limit = max(limit.accumulated_recompile_limit, limit.recompile_limit)
         for module in modules:
             module.compile(**options)
-
-    def train(self, mode: bool = True) -> VideoUNet:
-        """As in every module. In addition, `eval()` lets a network on a CPU pack its weights when it first runs without
-        gradients (`onednn.py`; memory for a second copy of them), and `train()` undoes it.
-        """
-        super().train(mode)
-        (onednn.disable if mode else onednn.enable)(self)
-        return self
 
     def prepare_for_sampling(self) -> None:
         """Choose the fastest layout for evaluation on the device the weights are on; call it once they are there.

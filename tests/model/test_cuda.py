@@ -88,7 +88,6 @@ def test_on_cuda_spatial_and_temporal_convolutions_become_channels_last():
 
 def test_the_gpus_weight_layout_and_sliced_feed_forward_give_the_same_video(tmp_path, monkeypatch):
     model = tiny_random_model("image_to_video", frames=3)
-    model.unet.train()  # without oneDNN's layers, as on a GPU
     before = run(model)
     model.unet._channels_last()
     monkeypatch.setattr(attention, "_SLICE_ELEMENTS", 1000)

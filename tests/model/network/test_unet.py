@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import copy
-import pickle
-
 import pytest
 import torch
 from torch import nn
 
-from model.network import attention, onednn
+from model.network import attention
 from model.network.activation_memory import count_activations, training_activations
 from model.network.attention import Attention, VideoTransformer
 from model.network.key_layouts import is_temporal
@@ -153,55 +150,8 @@ def test_blocks_compile_without_graph_breaks():
         assert torch.equal(module(*args), expected)
 
 
-# ---- sampling on a CPU -------------------------------------------------------------------------------------------
-
-needs_onednn = pytest.mark.skipif(not onednn.available(), reason="this build of PyTorch has no oneDNN primitives")
-
-
-@needs_onednn
 @torch.no_grad()
-@pytest.mark.parametrize("tokens", [1, 3])
-def test_prepared_for_sampling_gives_the_same_result(unet, tokens):
-    args = inputs(SMALL, tokens=tokens)
-    onednn.disable(unet)
-    expected = unet(*args)
-    state = {k: v.clone() for k, v in unet.state_dict().items()}
-    unet.prepare_for_sampling()
-    assert relative_difference(unet(*args), expected) < 1e-5
-    assert all(torch.equal(v, state[k]) for k, v in unet.state_dict().items())
-    for twin in (copy.deepcopy(unet), pickle.loads(pickle.dumps(unet))):
-        assert relative_difference(twin(*args), expected) < 1e-5
-    other = inputs(SMALL, tokens=tokens, batch=1, frames=3, size=(8, 16))
-    result = unet(*other)
-    onednn.disable(unet)
-    assert relative_difference(result, unet(*other)) < 1e-5
-
-
-@needs_onednn
-def test_packed_weights_follow_their_originals(unet):
-    args = inputs(SMALL, tokens=3)
-    unet.prepare_for_sampling()
-    with torch.no_grad():
-        before = unet(*args)
-        for p in unet.parameters():
-            p.data *= 1.1  # e.g. a LoRA is merged; autograd's version counter does not see this
-        merged = unet(*args)
-        plain = copy.deepcopy(unet)
-        onednn.disable(plain)
-        assert relative_difference(merged, before) > 1e-2
-        assert relative_difference(merged, plain(*args)) < 1e-5
-        unet.load_state_dict(randomised(SMALL, seed=9).state_dict(), assign=True)
-        assert relative_difference(unet(*args), randomised(SMALL, seed=9)(*args)) < 1e-5
-    unet(*args).sum().backward()  # and gradients take the ordinary way
-    assert unet.conv_in.weight.grad.abs().sum() > 0
-    assert type(unet.conv_in) is onednn.PackedConv2d
-    unet.train()
-    assert type(unet.conv_in) is nn.Conv2d
-
-
-@needs_onednn
-@torch.no_grad()
-def test_adapters_of_peft_fit_the_names_and_survive_packing(unet):
+def test_adapters_of_peft_fit_the_names(unet):
     import peft
 
     args = inputs(SMALL, tokens=3)

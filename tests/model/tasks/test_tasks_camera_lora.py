@@ -13,7 +13,6 @@ from safetensors.torch import load_file, save_file
 from torch import Tensor, nn
 
 from model.commands.sample import sample
-from model.network import onednn
 from model.network.key_layouts import sgm_keys
 from model.network.unet import VideoUNet
 from model.network.unet_config import UNetConfig
@@ -168,8 +167,6 @@ def test_peft_reads_the_files_and_computes_the_same(adapters, tmp_path, rslora):
     loras = LoraAdapters(unet)
     loras.load(tmp_path / "zooming")
     theirs = PeftModel.from_pretrained(network(), tmp_path / "zooming")
-    for each in (unet, theirs.base_model.model):
-        onednn.disable(each)  # packed products round differently, and only ours has them in the adapted layers
     torch.testing.assert_close(output(theirs.base_model.model), output(unet), atol=1e-6, rtol=1e-5)
     loras.merge()
     torch.testing.assert_close(output(theirs.base_model.model), output(unet), atol=1e-5, rtol=1e-4)
