@@ -97,9 +97,8 @@ $(AZURITE): | setup
 models: $(MODELS) ; @:
 
 $(MODELS): $(READY) $(wildcard curation/weights/*.py)
-	@echo "fetching models from the Hugging Face hub (once; 970 MB)"
-	@$(BIN)/clipmill models pull >/dev/null && \
-	$(BIN)/clipmill models pull --role similarity --implementation conse >/dev/null && touch $@ || \
+	@echo "fetching models from the Hugging Face hub (once; 880 MB)"
+	@$(BIN)/clipmill models pull >/dev/null && touch $@ || \
 	echo "continuing without some of them: the tests that need them will fail" >&2
 
 $(BIOME): | setup

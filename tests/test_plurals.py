@@ -21,7 +21,7 @@ BEFORE_PLURAL = re.compile(rf"\{{(?P<number>[^{{}}]+)\}}\}}? (?P<noun>(?:(?:{ADJ
 IS_NO_ONE = re.compile(r"\b_?[A-Z]{2,}[A-Z_]*\b|\.[12]f$|^plural")  # a constant, decimals, or a noun already
 NEVER_ONE = {
     "curation/fetch/archives.py": {"member.size"},
-    "curation/decisions/mixed_versions.py": {"first + second:,"},
+    "curation/decisions/mixed_versions.py": {"total:,"},
     "curation/scorers/duplicates/clusters.py": {"count"},
     "curation/video/info.py": {"len(frames)"},
     "pipelines/catalog/words/reasons.py": {"len(missing)"},

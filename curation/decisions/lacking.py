@@ -23,6 +23,7 @@ from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.plan import Task, plan
 from curation.scoring.scorer import SOURCE
 from curation.weights.registry import Choice, class_of
+from curation.weights.retired import earlier_versions
 from curation.weights.versions import stored_versions
 
 MOTION = "motion"
@@ -43,6 +44,8 @@ class Measure:
     model: str
     inputs: tuple[str, ...] = field(default=(), compare=False)
     """The column is measured again when one of these is."""
+    renews: bool = field(default=False, compare=False)
+    """The values of the model's earlier versions count as lacking. Otherwise they stay, so that no verdict changes."""
 
 
 def measures(choices: Mapping[str, Choice], *, motion: bool) -> dict[str, Measure]:
@@ -85,7 +88,8 @@ def lacking(
     """
     found: dict[str, np.ndarray] = {}
     for column, measure in wanted.items():
-        same = pc.is_in(clips[f"{column}_model"], pa.array(stored_versions(measure.model)))
+        staying = [] if measure.renews else earlier_versions(measure.model)
+        same = pc.is_in(clips[f"{column}_model"], pa.array(stored_versions(measure.model) + staying))
         failed = pc.fill_null(pc.match_substring_regex(clips[f"{column}_error"], f"^({'|'.join(FAILURES)})"), False)
         found[column] = ~np.asarray(same) | np.asarray(failed) | (stale or {}).get(column, False)
         for name in found.keys() & measure.inputs:

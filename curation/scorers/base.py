@@ -1,15 +1,12 @@
 """Defaults that several built-in scorers share."""
 
-import copy
 from collections.abc import Callable, Sequence
-from typing import Any, Self
+from typing import Any
 
 import numpy as np
 
-from curation.scoring.column import Column
 from curation.scoring.prefetch import PreparesInput
 from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context, Scorer
-from curation.weights.versions import REVISED, second_version
 
 
 class BuiltIn(Scorer, PreparesInput):
@@ -17,27 +14,6 @@ class BuiltIn(Scorer, PreparesInput):
 
     batch = 64
     timeout_s = None
-
-
-class Revised(BuiltIn):
-    """A scorer with one of the columns of `curation.weights.versions.REVISED`."""
-
-    revision = 2
-    """The version in which it measures that column."""
-
-    def model(self, column: Column) -> str:
-        if column.column in REVISED and self.revision == 2:
-            return second_version(column.column)
-        return self._first_model(column)
-
-    def first_version(self) -> Self:
-        """Return a copy that measures as releases up to 0.7 did."""
-        first = copy.copy(self)
-        first.revision = 1
-        return first
-
-    def _first_model(self, column: Column) -> str:
-        return super().model(column)
 
 
 class FrameModel(BuiltIn):

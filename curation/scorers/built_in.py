@@ -1,10 +1,7 @@
 """The list of the built-in scorers."""
 
-from collections.abc import Collection
-
 from curation.scorers.aesthetic.scorer import Aesthetic
 from curation.scorers.audio.scorer import Levels
-from curation.scorers.base import Revised
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.continuity import Continuity
 from curation.scorers.damage.scorer import Damage
@@ -57,11 +54,6 @@ It is also the order in which they run, except that in the source stage those th
 """
 
 
-def with_first_versions(columns: Collection[str]) -> list[Scorer]:
-    """Return `SCORERS`, of which those with these columns measure them in version 1."""
-    scorers = []
-    for scorer in SCORERS:
-        if isinstance(scorer, Revised) and any(each.column in columns for each in scorer.columns):
-            scorer = scorer.first_version()
-        scorers.append(scorer)
-    return scorers
+def built_in_scorers(*, paper_motion: bool) -> list[Scorer]:
+    """Return `SCORERS`. `paper_motion`: measure `motion.coarse` by the paper's method."""
+    return [Motion(as_paper=paper_motion) if isinstance(each, Motion) else each for each in SCORERS]

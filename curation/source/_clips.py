@@ -25,7 +25,7 @@ from curation.decisions.gates import apply_gates
 from curation.errors import CannotDecode
 from curation.fetch.content_credentials import SOURCE_TYPE, combined_types
 from curation.fetch.entry import Entry
-from curation.scorers.built_in import with_first_versions
+from curation.scorers.built_in import built_in_scorers
 from curation.scorers.frames import ClipFrames
 from curation.scorers.overlays.aligned_edge import aligned_columns
 from curation.scorers.overlays.overlays import SourceLayout
@@ -194,7 +194,7 @@ class SharedFrameScorers:
 
     def __init__(self, settings: SourceSettings) -> None:
         self._settings = settings
-        built_in = with_first_versions(settings.first_versions)
+        built_in = built_in_scorers(paper_motion=settings.paper_motion)
         scorers = [each for each in built_in if settings.motion and each.stage == SOURCE]
         tasks = [
             Task(each, tuple(each.columns), {}) for each in scorers if settings.overlays or not each.only_with_role

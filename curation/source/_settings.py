@@ -7,14 +7,14 @@ from typing import cast
 from curation.clips.clip import Mode
 from curation.cuts.ranges import RANGE_FRAMES
 from curation.decisions.rules import Rule
-from curation.scorers.built_in import with_first_versions
+from curation.scorers.built_in import SCORERS
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
 from curation.weights.registry import Choice
 
 MOTION_FPS = cast(float, SMALL_FRAMES.fps)
 THUMBNAIL_SHORT_SIDE_PX = 180
 KEY_SHORT_SIDE_PX = KEY_FRAMES.short_side  # text detectors look at 640x384 at most, image encoders at 224 or 336
-SMALL_SHORT_SIDE_PX = SMALL_FRAMES.short_side  # twice what Farneback looks at, and what RIFE looks at
+SMALL_SHORT_SIDE_PX = SMALL_FRAMES.short_side  # twice what Farneback looks at, and what DIS looks at
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class SourceSettings:
         job: changes with whatever decides the clips' rows, here or in a later stage. Saved steps of another are stale.
         audio_track: `auto`, a track's number from 1, or a language code.
         rough_key_frames: keep the grey 2 fps frames that are nearest to the key frames, for `Frames(exact=False)`.
-        first_versions: the columns that are measured in version 1.
+        paper_motion: measure `motion.coarse` by the paper's method.
         aligns_crops: move the left edge of a crop to where a header crop can put it.
     """
 
@@ -63,7 +63,7 @@ class SourceSettings:
     job: str = ""
     audio_track: int | str = "auto"
     rough_key_frames: bool = False
-    first_versions: Collection[str] = ()
+    paper_motion: bool = False
     aligns_crops: bool = False
 
     @property
@@ -76,6 +76,5 @@ class SourceSettings:
 
     @property
     def _scores_luma(self) -> bool:
-        scorers = with_first_versions(self.first_versions)
-        needing = (column.column for scorer in scorers if scorer.needs_luma for column in scorer.columns)
+        needing = (column.column for scorer in SCORERS if scorer.needs_luma for column in scorer.columns)
         return self.motion and (self.columns is None or not set(self.columns).isdisjoint(needing))

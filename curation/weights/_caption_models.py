@@ -1,6 +1,5 @@
 """The implementations of the roles that write and merge captions."""
 
-from curation.weights import packaged
 from curation.weights._implementation import (
     CLIP_B32,
     CLIP_FILES,
@@ -70,14 +69,6 @@ CAPTION_MODELS = (
         (HubWeights("kpyu/video-blip-flan-t5-xl-ego4d", TRANSFORMERS_FILES, 15_800_000_000, "MIT"),),
         "VideoBLIP on Flan-T5-XL, trained on Ego4D",
         local_files=MODEL_FILES,
-    ),
-    Implementation(
-        "caption_merge",
-        "smollm2_135m",
-        "curation.scorers.captions.merge:CaptionMerger",
-        (packaged.SMOLLM2,),
-        "SmolLM2-135M-Instruct, 4 bit: a weak writer, allowed no content word of its own",
-        options={"new_words": 0.0},
     ),
     Implementation(
         "caption_merge",

@@ -20,9 +20,10 @@ from pathlib import Path
 from typing import Any
 
 from curation.weights._implementation import Implementation, Weights
-from curation.weights.implementations import FORMERLY, IMPLEMENTATIONS, PROFILES, ROLES, SUCCESSORS
+from curation.weights.implementations import IMPLEMENTATIONS, PROFILES, ROLES, SUCCESSORS
 from curation.weights.packaged import PackagedWeights, WeightsUnavailable
 from curation.weights.remote import HubWeights, LocalWeights, is_hub_name
+from curation.weights.retired import retired_implementation
 
 
 @dataclass(frozen=True)
@@ -88,8 +89,6 @@ def choose(
         for key in wanted:
             if key not in _KEYS:
                 raise ValueError(f"{role}: unknown key {key!r}; known: {', '.join(_KEYS)}")
-        if "weights" in wanted and asked.get(role) == {"implementation": "dis"}:
-            asked[role] = {"implementation": "rife"}  # a path has always meant RIFE's weights in these profiles
         asked[role] = {**asked.get(role, {}), **wanted}
         if "weights" in wanted and (family := [each for each in IMPLEMENTATIONS[role].values() if each.family]):
             asked[role].setdefault("implementation", family[0].name)
@@ -114,14 +113,10 @@ def is_present(weights: Weights) -> bool:
     return True
 
 
-def formerly(role: str, model: str) -> str | None:
-    """The implementation that a profile had for a role when a dataset got its scores, by the name of their
-    model; None where it is the one that it has now."""
-    return next((each for start, each in FORMERLY.get(role, {}).items() if model.startswith(start)), None)
-
-
 def _choice(role: str, wanted: Mapping[str, Any]) -> Choice:
     name = wanted["implementation"]
+    if retired := retired_implementation(role, name):
+        raise ValueError(f"{role}: {retired.refusal}")
     if name not in IMPLEMENTATIONS[role]:
         raise ValueError(
             f"{role}: no implementation is called {name!r}; known: {', '.join(IMPLEMENTATIONS[role])}, off"
@@ -137,7 +132,7 @@ def _choice(role: str, wanted: Mapping[str, Any]) -> Choice:
     elif "revision" in wanted:
         if not any(isinstance(each, HubWeights) for each in chosen):
             raise ValueError(f"{role}: {name} does not come from the hub, so it has no revision")
-        other = {"revision": wanted["revision"], "sha256": "", "package": None, "file": None}
+        other = {"revision": wanted["revision"], "sha256": "", "file": None}
         chosen = tuple(replace(each, **other) if isinstance(each, HubWeights) else each for each in chosen)
     batch = wanted.get("batch")
     if batch is not None and not implementation.batched:
@@ -217,14 +212,6 @@ def load(choice: Choice, *, device: str = "cpu", **options: Any) -> Any:
     if name and has_name:
         model.name = name_of(choice)
     return model
-
-
-def load_texts(choice: Choice) -> Any:
-    """What embeds texts as the object of `load` does, for a few questions: where the implementation has a `text_tower`
-    for these weights, nothing else is loaded. Raises WeightsUnavailable."""
-    tower = getattr(class_of(choice), "text_tower", None)
-    alone = None if tower is None else tower([each.path() for each in choice.weights])
-    return load(choice) if alone is None else alone
 
 
 def class_of(choice: Choice) -> Any:

@@ -129,7 +129,6 @@ class HubWeights:
         revision: branch, tag or commit; the commit that was found is part of the model's name.
         sha256: of the weights, where the revision is a commit: the safetensors file that `files` names, else
             `model.safetensors`.
-        package: carries the very same files, so the name of the model is the same too; taken where the hub's are not.
         file: has the same weights and gives the model its name; taken where it is here already.
     """
 
@@ -139,11 +138,10 @@ class HubWeights:
     licence: str
     revision: str = "main"
     sha256: str = ""
-    package: PackagedWeights | None = None
     file: UrlWeights | None = None
 
     def locate(self) -> Path:
-        """The snapshot folder in a cache of the hub, the package's folder, or `file`. Raises WeightsUnavailable."""
+        """The snapshot folder in a cache of the hub, or `file`. Raises WeightsUnavailable."""
         if self.file is not None:
             with suppress(WeightsUnavailable):
                 return self.file.locate()
@@ -155,9 +153,6 @@ class HubWeights:
                     return _complete(folder)
                 except WeightsUnavailable as error:  # other programs may have fetched a part of it
                     problem = str(error)
-        if self.package is not None:
-            with suppress(WeightsUnavailable):
-                return self.package.locate().parent
         raise WeightsUnavailable(problem)
 
     def _snapshots(self) -> Iterator[Path]:

@@ -32,21 +32,6 @@ _STILL_VALID = {
 Measuring them again would change verdicts unasked."""
 _KEEP_THEIR_SCALE = ("camera_network", "continuity", "crop_area")
 """Scorers whose later versions are more accurate, and mean the same by each value."""
-_ONE_TEXT_SCALE = {"pp_ocr_v6_small_fast@2", "pp_ocr_v6_small_fast@3"}
-"""These differ only in a few false boxes. The first version also misses small print."""
-REVISED = {
-    "motion_coarse": "farneback",
-    "sharpness": "image_quality",
-    "block_damage": "fine_detail@1",
-    "copy_signature": "copy_signature@1",
-}
-"""Columns that can be measured in two versions, each with the model that version 1 records.
-A dataset keeps its version, unless `scores.versions` names the other."""
-
-
-def second_version(column: str) -> str:
-    """Return what version 2 of a `REVISED` column records as its model."""
-    return f"{column}@2"
 
 
 def with_hashes(name: str, *weights: Path) -> str:
@@ -61,9 +46,6 @@ def full_version(stored: str) -> str:
 
 def have_one_scale(versions: Iterable[str]) -> bool:
     """Whether a threshold means the same for the scores of all these versions."""
-    versions = set(versions)
-    if versions <= _ONE_TEXT_SCALE:
-        return True
     names = {re.split("[@+]", version)[0] for version in versions}
     return len(names) == 1 and names.issubset(_KEEP_THEIR_SCALE)
 

@@ -14,8 +14,9 @@ import cv2
 import numpy as np
 import torch
 
-from curation.scorers.embedding.conse import _efficientnet_lite0
-from curation.weights.packaged import EFFICIENTNET_LITE0, WeightsUnavailable
+from curation.weights.compat import ensure_torchvision
+from curation.weights.packaged import EFFICIENTNET_LITE0, WeightsUnavailable, read_state
+from curation.weights.unfilled import Unfilled
 from model._device import default_device
 from model.evaluation.errors import EvaluationError
 from model.evaluation.fvd import frechet_distance, gather
@@ -70,4 +71,12 @@ def _centred(features: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
 
 @cache
 def _classifier() -> Any:
-    return _efficientnet_lite0(EFFICIENTNET_LITE0.path())
+    """timm's EfficientNet-Lite0. The parameters in the packaged file have other names, but the same order."""
+    state = read_state(EFFICIENTNET_LITE0.path())
+    ensure_torchvision()
+    import timm
+
+    with Unfilled():
+        network = timm.create_model("efficientnet_lite0", pretrained=False, bn_eps=1e-3)
+    network.load_state_dict(dict(zip(network.state_dict(), state.values(), strict=True)))
+    return network.eval()

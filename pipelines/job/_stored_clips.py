@@ -1,6 +1,7 @@
 """Score clips that a dataset holds: all of `clipmill score`, and the second pass of `clipmill curate`."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Any
 
 import pyarrow as pa
@@ -8,6 +9,7 @@ import pyarrow as pa
 from curation.dataset.scored_files import write_scored
 from curation.decisions.lacking import measures_of_tasks
 from curation.scoring.plan import Task, expensive_columns, only
+from curation.weights.retired import EARLIER_VERSIONS
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.execution.work import on_clips, why_failed
 from pipelines.job.execution.workplace import Work, Workplace
@@ -60,7 +62,10 @@ def mismatched_transcripts(
 
 def _unscored(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: Decided, **options: Any) -> Unscored:
     take_in(dataset)
-    return Unscored(dataset, measures_of_tasks(tasks), decided, spec.resources.segment, spec.extra_schema(), **options)
+    named = spec.named_models()
+    renewing = {each.successor for each in EARLIER_VERSIONS if named.get(each.key) == each.replacement}
+    wanted = {name: replace(each, renews=each.model in renewing) for name, each in measures_of_tasks(tasks).items()}
+    return Unscored(dataset, wanted, decided, spec.resources.segment, spec.extra_schema(), **options)
 
 
 def score_clips(

@@ -39,7 +39,7 @@ from pipelines.job.steps import Job, Show
 from pipelines.spec import Spec
 from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.concepts import with_stored_concepts
-from pipelines.spec.former_models import with_former_models
+from pipelines.spec.former_models import retired_role_warnings, with_former_models
 from pipelines.spec.presets import with_own_preset
 from pipelines.store.commit import Committer, duplicate_row
 from workers.cpu_clock import CpuClock
@@ -116,11 +116,12 @@ def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, a
         )
     dataset, named = prepare(spec, show, add)
     named.remarks += remarks
-    spec = with_former_models(spec)
     with job_transaction(dataset, resumes=[JOB]):
         try:
             with written(dataset), as_listed():
-                spec = with_inputs(spec, named, dataset)
+                asked = with_inputs(spec, named, dataset)
+                spec = with_former_models(asked)
+                named.remarks += retired_role_warnings(asked, spec)
                 work = pending_work(spec, named, dataset, show)
         except NoRoom as error:
             raise Refused(str(error)) from None

@@ -12,6 +12,7 @@ from curation.weights.registry import check
 from curation.weights.remote import HubWeights, LocalWeights, UrlWeights
 from pipelines.errors import Refused
 from pipelines.spec import Spec
+from pipelines.spec.former_models import newly_named_retired
 
 __getattr__ = former(__name__, "pipelines._released.pools")
 
@@ -34,6 +35,8 @@ def check_weights(spec: Spec, fetch: bool = False, *, may_lack_downloads: bool =
         fetch: download what is missing first.
         may_lack_downloads: accept what is missing if the job can download it when it starts.
     """
+    if retired := newly_named_retired(spec):
+        raise Refused("; ".join(retired))
     if policy := from_environment():
         check_weights_allowed(spec, policy)
     if fetch and (unavailable := fetch_missing(spec.choices())):

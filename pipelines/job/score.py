@@ -29,7 +29,7 @@ from pipelines.job.saved_rules import saved_rules
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job, Show, Step
 from pipelines.spec import Spec
-from pipelines.spec.former_models import with_former_models
+from pipelines.spec.former_models import retired_role_warnings, with_former_models
 from pipelines.store.unscored import Only, Unscored
 
 __getattr__ = former(__name__, "pipelines._released.jobs")
@@ -79,7 +79,7 @@ def run_scoring(
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
             unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only, columns)
             progress.warnings += _said(unscored, decision or spec.decision.name)
-            progress.warnings += not_run(spec)
+            progress.warnings += not_run(spec) + retired_role_warnings(asked, spec)
             with Workplace(spec, address, dataset, progress, show) as place:
                 if unscored.parts:
                     score_clips(spec, dataset, unscored, place, progress, show)

@@ -22,7 +22,7 @@ from curation.scorers.concepts.calibration import is_calibrated
 from curation.scorers.embedding.frame_size import MIN_SIDE_PX
 from curation.weights.fetch import fetch_missing
 from curation.weights.implementations import IMPLEMENTATIONS, SEARCH_MODEL
-from curation.weights.registry import formerly
+from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision, write_decision
 from pipelines.catalog.queries.cache import open_catalog
@@ -39,7 +39,7 @@ from pipelines.search.concept_columns import check_names, drop_concept, update_c
 from pipelines.search.find import is_clip_id, read_picture
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import resolve
-from pipelines.spec.former_models import with_former_models
+from pipelines.spec.former_models import retired_role_warnings, with_former_models
 
 __getattr__ = former(__name__, "pipelines._released.jobs")
 
@@ -110,10 +110,13 @@ def define(dataset: Dataset, name: str, given: Definition) -> None:
             way_out = "give it a text or another example, or delete it with `clipmill concept --delete`"
             raise DatasetError(f"{name} would have neither words nor an example of it; {way_out}")
         _check_examples(dataset, given)
+        running = with_former_models(spec)
+        if not concept.ask and "similarity" not in running.choices():
+            raise DatasetError("; ".join(retired_role_warnings(spec, running)))
         if concept.ask or spec.models != before.models:
-            check_weights(with_former_models(spec), fetch=True)
+            check_weights(running, fetch=True)
         elif concept.text or given.images:
-            needed = {"similarity": with_former_models(spec).choices()["similarity"]}
+            needed = {"similarity": running.choices()["similarity"]}
             if unavailable := fetch_missing(needed):
                 raise DatasetError("; ".join(unavailable))
         if earlier and earlier.ask != concept.ask:  # clips that are not asked again must not keep the old answer
@@ -211,7 +214,9 @@ def _embedding_model(dataset: Dataset) -> str:
     """Return the implementation that the dataset has embeddings of, although its job has turned them off since."""
     for file in dataset.part_files("clips"):
         for model in pc.unique(dataset.clip_part(file, ["embedding_model"]).column(0).drop_null()).to_pylist():
-            if (name := formerly("similarity", model) or model.partition("@")[0]) in IMPLEMENTATIONS["similarity"]:
+            if retired := retired_model(model):
+                return str(retired.name)
+            if (name := model.partition("@")[0]) in IMPLEMENTATIONS["similarity"]:
                 return str(name)
     return SEARCH_MODEL
 

@@ -172,11 +172,10 @@ class Finder:
 
     def _open_towers(self, question: Question) -> None:
         """Load the model, unless a concept has stored all that it would give. Raises what `Towers` does."""
-        pictures = [*question.pictures, *question.unlike_pictures]
         if not question.concept:
-            self._towers.open(images=bool(pictures))
+            self._towers.open()
             return
-        for picture in pictures:
+        for picture in (*question.pictures, *question.unlike_pictures):
             self._picture(picture, question.concept)
         if words := question.words.strip():
             self._towers.direction(words, question.concept)

@@ -6,6 +6,7 @@ words and images load the model.
 
 import hashlib
 import io
+import shlex
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from threading import RLock
@@ -17,7 +18,8 @@ from curation.data_files import read_yaml
 from curation.scorers.concepts.calibration import Phrases
 from curation.scorers.concepts.classifier import VERSION
 from curation.weights.packaged import WeightsUnavailable
-from curation.weights.registry import choose, formerly, load, load_texts, name_of
+from curation.weights.registry import choose, load, name_of
+from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset
 
 
@@ -39,17 +41,17 @@ class Towers:
         self._phrases = Phrases(model, self.embed_texts)
         self._images: dict[str, np.ndarray] = {}
 
-    def open(self, *, images: bool) -> Any:
-        """Return the model. Without `images`, it may only have `embed_texts`, and loads sooner."""
+    def open(self) -> Any:
+        """Return the model."""
         with self._lock:
-            if self._loaded is None or (images and not hasattr(self._loaded, "embed_images")):
-                self._loaded = _load(self._dataset, self._model, images=images)
+            if self._loaded is None:
+                self._loaded = _load(self._dataset, self._model)
             return self._loaded
 
     def embed_texts(self, texts: Sequence[str]) -> np.ndarray:
         """Return the plain embeddings."""
         with self._lock:
-            return np.asarray(self.open(images=False).embed_texts(texts))
+            return np.asarray(self.open().embed_texts(texts))
 
     def direction(self, phrase: str, concept: str = "") -> np.ndarray:
         """As `Phrases.direction`. With a `concept`, it is stored."""
@@ -62,7 +64,7 @@ class Towers:
         def embed() -> np.ndarray:
             with self._lock:
                 if digest not in self._images:
-                    self._images[digest] = np.asarray(self.open(images=True).embed_images([frame])[0])
+                    self._images[digest] = np.asarray(self.open().embed_images([frame])[0])
             return self._images[digest]
 
         return self._stored(concept, digest, embed)
@@ -80,14 +82,15 @@ class Towers:
         return vector
 
 
-def _load(dataset: Dataset, model: str, *, images: bool) -> Any:
+def _load(dataset: Dataset, model: str) -> Any:
     """Load the model as the dataset's job names it."""
+    if retired := retired_model(model):
+        command = f"clipmill score {shlex.quote(str(dataset))} --set {retired.renewal}"
+        raise WeightsUnavailable(f"it is retired; `{command}` embeds the clips again")
     models = (read_yaml(dataset.storage.read("job.yaml")) or {}).get("models", {})
     role = models.get("roles", {}).get("similarity", {})
     given = {key: value for key, value in role.items() if value is not None}
-    if "implementation" not in given and (former := formerly("similarity", model)):
-        given["implementation"] = former
     choice = choose(models.get("profile", "off"), {"similarity": given} if given else {}).get("similarity")
     if choice is None or name_of(choice) != model:
         raise WeightsUnavailable(f"job.yaml names {'no model' if choice is None else name_of(choice)}")
-    return load(choice) if images else load_texts(choice)
+    return load(choice)

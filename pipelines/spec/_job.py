@@ -22,7 +22,7 @@ from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN, filterable
 from curation.decisions.masking import OVERLAYS
 from curation.decisions.rules import Rule, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
-from curation.scorers.built_in import SCORERS, with_first_versions
+from curation.scorers.built_in import SCORERS, built_in_scorers
 from curation.scorers.captions import fields
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.concepts.column import concept_column
@@ -34,6 +34,7 @@ from curation.scoring.plan import Task, given_by, plan, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer, follows_crop
 from curation.weights.implementations import PROFILES, SEARCH_MODEL
 from curation.weights.registry import Choice, choose
+from curation.weights.retired import RETIRED, Replaced, retired_implementation
 from pipelines.spec._concepts import Concept, ConceptName, answering
 from pipelines.spec._models import Models
 from pipelines.spec.sections import Clips, Cuts, Decision, Input, Resources, Scores, Shards, _Section
@@ -209,19 +210,27 @@ class Spec(_Section):
         if "text" in choices:
             choices["text"] = replace(choices["text"], batch=self.scores.text.batch)
         motion = self.scores.motion != "off" if motion is None else motion
-        built_in = with_first_versions(self._first_versions())
+        built_in = built_in_scorers(paper_motion=self._has_paper_motion())
         built_in = [each.asking(self.asked_columns()) if isinstance(each, Captions) else each for each in built_in]
         if self.scores.motion == "only":
             built_in = [each for each in built_in if each.stage != SOURCE or isinstance(each, Motion)]
         tasks = plan(built_in, choices, motion=motion, custom=list(self.imported_scorers.values()), stored=stored)
         return [task for task in tasks if task.choices or not any(column.role for column in task.scorer.columns)]
 
-    def _first_versions(self) -> list[str]:
-        """Return the columns that the job measures in version 1."""
-        versions = dict(self.scores.versions)
-        if versions["motion_coarse"] == "auto" and self.models.profile == "paper":
-            versions["motion_coarse"] = 1
-        return [column for column, version in versions.items() if version == 1]
+    def _has_paper_motion(self) -> bool:
+        version = self.scores.versions.motion_coarse
+        return version == 1 or (version == "auto" and self.models.profile == "paper")
+
+    def named_models(self) -> dict[str, str | int | None]:
+        """The models and the versions of scores that the spec names, by their keys."""
+        roles = {f"models.roles.{role}": name for role, name in self.models.named().items()}
+        versions = {f"scores.versions.{column}": version for column, version in self.scores.versions}
+        return {**roles, **versions, "scores.text": self.scores.text.implementation}
+
+    def retired(self) -> list[Replaced]:
+        """Those of them that are retired. Their replacements stand in for them, so that a stored job stays valid."""
+        named = self.named_models()
+        return [each for each in RETIRED if named.get(each.key) == each.name]
 
     def choices(self) -> dict[str, Choice]:
         """The model of every role that the job has on, the text detector included."""
@@ -235,6 +244,8 @@ class Spec(_Section):
         name: str = self.scores.text.implementation
         if name == "auto":
             name = PROFILES.get(self.models.profile, {}).get("text", "fast")
+        if retired := retired_implementation("text", name):
+            name = str(retired.replacement)
         return found if name == "off" else choose("off", {"text": {"implementation": name}}) | found
 
     def notes(self) -> list[str]:
@@ -278,7 +289,7 @@ class Spec(_Section):
             small_frames=uses(tasks, SMALL_FRAMES),
             segment_bytes=self.resources.segment,
             speech=self.choices().get("speech"),
-            first_versions=self._first_versions(),
+            paper_motion=self._has_paper_motion(),
             aligns_crops=self.shards.header_crop == "on",
         )
 

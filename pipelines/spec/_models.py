@@ -16,6 +16,7 @@ from pydantic import (
 from curation.weights.implementations import IMPLEMENTATIONS, LOCAL_CAPTIONER, NO_MODEL, PROFILES, VLM_FILES, Weights
 from curation.weights.registry import Choice, choose
 from curation.weights.remote import HubWeights, LocalWeights, is_hub_name
+from curation.weights.retired import retired_implementation
 from pipelines.spec._fields import Fields
 from pipelines.spec.sections import Off, _Section
 from pipelines.spec.units import Seconds
@@ -186,8 +187,18 @@ class Models(_Section):
             found.pop("caption_merge", None)
         return found
 
+    def named(self) -> dict[str, str | None]:
+        """The implementation that `roles` names for each of its roles."""
+        named = {role: each.implementation for role, each in self.roles.items()}
+        if self.roles.get("flow", Role()).weights and PROFILES.get(self.profile, {}).get("flow") == "dis":
+            named["flow"] = named["flow"] or "rife"  # `dis` has no weights, so a path alone is the retired model's
+        return named
+
     def _chosen(self) -> dict[str, Choice]:
         given = {role: each.model_dump(exclude_none=True) for role, each in self.roles.items()}
+        for role, name in self.named().items():
+            if retired := retired_implementation(role, name):
+                given[role] = {"implementation": retired.replacement}
         try:
             found = choose(self.profile, given)
         except ValueError as error:

@@ -1,13 +1,12 @@
 """A dataset goes on with the models that its scores are from, also where the profile of its job has others by now.
 
 Its clips say which these are. So `job.yaml` keeps what was asked for, and every machine comes to the same answer.
+A retired model cannot run. Its values stay, and `curation.weights.retired` says what new clips get.
 """
 
-import logging
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from functools import cache
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -16,29 +15,25 @@ from curation.data_files import read_yaml
 from curation.dataset.storage import Storage
 from curation.scorers.built_in import SCORERS
 from curation.scoring.dependencies import columns_of
-from curation.scoring.plan import given_by
-from curation.weights.implementations import CHANGED_ROLES, LOCAL_CAPTIONER, SUCCESSORS
-from curation.weights.registry import Choice, class_of, formerly
-from curation.weights.versions import REVISED
+from curation.weights.implementations import LOCAL_CAPTIONER, SUCCESSORS
+from curation.weights.registry import Choice, class_of
+from curation.weights.retired import CHANGED_ROLES, PAPER_MOTION, RETIRED, formerly
 from pipelines.catalog.dataset import Dataset
 from pipelines.spec._job import Spec
 from pipelines.spec._models import Role
 from pipelines.spec._reading import SpecError, parse_spec
 from pipelines.spec.earlier_job import earlier_dataset
 
-_COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model", "caption_merge": "caption_merged_model"}
+_COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model"}
 _COLUMNS |= {role: f"{role}_model" for role in ("caption_spatial", "caption_temporal")} | {"flow": "motion_flow_model"}
 _COLUMNS |= {each.role: f"{name}_model" for name, each in columns_of(SCORERS).items() if each.role in SUCCESSORS}
-_COLUMNS |= {"text": "text_area_model"}
-_FORMER_FAST = {"pp_ocr_v6_small_fast": "fast_v1", "pp_ocr_v6_small_fast@2": "fast_v2"}
-log = logging.getLogger("clipmill.job")
 
 
 def with_former_models(spec: Spec) -> Spec:
     """The spec as it is to be run: roles that are left to the profile name the model that the clips of `spec.output`
-    have scores of, where the profile had it before or has it with other packages installed. Raises OSError."""
-    spec = _with_former_reading(_with_fast_version(with_text_detector(spec)))
-    spec = _with_score_versions(spec)
+    have scores of, where the profile had it before or has it with other packages installed, or are off where that
+    model is retired. Raises OSError."""
+    spec = _with_former_reading(_with_motion_version(with_text_detector(spec)))
     asked = spec.models.roles
     left = [
         role
@@ -46,12 +41,13 @@ def with_former_models(spec: Spec) -> Spec:
         if asked.get(role, Role()).implementation is None
         if choice.implementation.name in SUCCESSORS.get(role, ()) or role in CHANGED_ROLES.get(spec.models.profile, ())
     ]
+    left += [each.role for each in spec.retired() if not each.successor and each.role not in left]
     if not left:
         return spec
     roles = {
         role: asked.get(role, Role()).model_copy(update={"implementation": former})
         for role, model in _models(Dataset(earlier_dataset(spec)), left)
-        if (former := formerly(role, model) or next(filter(model.startswith, SUCCESSORS.get(role, ())), None))
+        if (former := formerly(model) or next(filter(model.startswith, SUCCESSORS.get(role, ())), None))
     }
     return spec.model_copy(update={"models": spec.models.model_copy(update={"roles": asked | roles})})
 
@@ -61,21 +57,48 @@ def with_text_detector(spec: Spec) -> Spec:
     if spec.scores.text.implementation != "auto":
         return spec
     name = spec.choices()["text"].implementation.name
+    if (stored := _stored_spec(spec)) and stored.scores.text.implementation not in ("off", "auto"):
+        name = stored.scores.text.implementation
+    text = spec.scores.text.model_copy(update={"implementation": name})
+    return spec.model_copy(update={"scores": spec.scores.model_copy(update={"text": text})})
+
+
+def newly_named_retired(spec: Spec) -> list[str]:
+    """Return a fault for each retired model that the spec names, unless the job in `spec.output` names it too."""
+    if not spec.retired():
+        return []
+    stored = _stored_spec(spec)
+    accepted = stored.retired() if stored else []
+    return [f"{each.key}: {each.refusal}" for each in spec.retired() if each not in accepted]
+
+
+def retired_role_warnings(asked: Spec, running: Spec) -> list[str]:
+    """Return a line for each role that `with_former_models` has turned off."""
+    off = asked.models.choices().keys() - running.models.choices().keys()
+    return [
+        f"{each.key}: this dataset's {each.name} is retired, so its values stay and new clips get none. To measure "
+        f"all clips with {each.replacement}, which can change verdicts, run "
+        f"`clipmill score {shlex.quote(asked.output)} --set {each.renewal}`"
+        for each in RETIRED
+        if each.role in off
+    ]
+
+
+def _stored_spec(spec: Spec) -> Spec | None:
     with suppress(FileNotFoundError, NotADirectoryError, ValueError, SpecError):  # `open_output` names what is wrong
-        job = read_yaml(Storage(earlier_dataset(spec)).read("job.yaml"))
-        stored = parse_spec(job, "job.yaml").scores.text.implementation
-        name = name if stored in ("off", "auto") else stored
-    return _with_text(spec, name)
+        return parse_spec(read_yaml(Storage(earlier_dataset(spec)).read("job.yaml")), "job.yaml")
+    return None
 
 
-def _with_score_versions(spec: Spec) -> Spec:
-    """Return the spec with the dataset's version of each score in place of `auto`."""
-    measured = given_by(spec.scoring_tasks())
-    columns = {name: f"{name}_model" for name, asked in spec.scores.versions if asked == "auto" and name in measured}
-    stored = {}
-    for column, model in _models(Dataset(earlier_dataset(spec)), list(columns), columns):
-        stored[column] = 1 if model == REVISED[column] else 2
-    versions = spec.scores.versions.model_copy(update=stored)
+def _with_motion_version(spec: Spec) -> Spec:
+    """Return the spec with the dataset's version of `motion.coarse` in place of `auto`."""
+    if spec.scores.versions.motion_coarse != "auto" or spec.scores.motion == "off":
+        return spec
+    stored = dict(_models(Dataset(earlier_dataset(spec)), ["motion"], {"motion": "motion_coarse_model"}))
+    if not stored:
+        return spec
+    version = 1 if stored["motion"] == PAPER_MOTION.model else 2
+    versions = spec.scores.versions.model_copy(update={"motion_coarse": version})
     return spec.model_copy(update={"scores": spec.scores.model_copy(update={"versions": versions})})
 
 
@@ -101,28 +124,6 @@ def _name_ending(choice: Choice) -> str:
     if choice.implementation.loads == LOCAL_CAPTIONER:
         return str(class_of(choice).name_ending(**{**choice.implementation.options, **choice.options}))
     return choice.named or ""
-
-
-def _with_fast_version(spec: Spec) -> Spec:
-    """`fast` means the version that the dataset has scores of."""
-    if spec.scores.text.implementation != "fast":
-        return spec
-    stored = list(_models(Dataset(earlier_dataset(spec)), ["text"]))
-    former = next((name for model, name in _FORMER_FAST.items() if ("text", model) in stored), None)
-    if former == "fast_v1":
-        _point_out_small_print(spec.output)
-    return _with_text(spec, former) if former else spec
-
-
-@cache  # once is enough
-def _point_out_small_print(dataset: str) -> None:
-    command = shlex.join(["clipmill", "score", dataset, "--set", "scores.text=fast_v3"])
-    log.warning("this dataset keeps its text detector, which misses dense small text; to measure again: %s", command)
-
-
-def _with_text(spec: Spec, name: str) -> Spec:
-    text = spec.scores.text.model_copy(update={"implementation": name})
-    return spec.model_copy(update={"scores": spec.scores.model_copy(update={"text": text})})
 
 
 def _models(

@@ -17,6 +17,7 @@ from curation.dataset.as_written import number, shown
 from curation.decisions import presets
 from curation.decisions.masking import OVERLAYS
 from curation.decisions.rules import DECISION_NAME, parse_rules
+from curation.weights.retired import RETIRED
 from pipelines.spec.units import Bytes, Seconds
 
 
@@ -178,13 +179,22 @@ Gpus = Annotated[float | Literal["auto"], BeforeValidator(_checked_gpus)]
 """GPUs of one actor: a share of one, or several whole ones. auto: by its memory, of those that are there."""
 
 
+def _without_retired(schema: dict[str, Any]) -> None:
+    retired = {each.name for each in RETIRED}
+    schema["enum"] = [value for value in schema["enum"] if value not in retired]
+
+
+_Offered = Field(json_schema_extra=_without_retired)
+"""For a key whose retired values a stored `job.yaml` may have, and forms do not offer."""
+
+
 class TextStage(_Section):
     implementation: Annotated[
-        Literal["off", "auto", "fast", "fast_v1", "fast_v2", "fast_v3", "craft", "craft_all", "ppocr"], Off
+        Literal["off", "auto", "fast", "fast_v1", "fast_v2", "fast_v3", "craft", "craft_all", "ppocr"], Off, _Offered
     ] = "auto"
     """OCR model. `auto`: the dataset's; for a new one `fast`, or `craft` with the profile paper. `fast`: PP-OCR at a
-    small size, in the dataset's version: `fast_v1` to `fast_v3`. `craft`: CRAFT where PP-OCR sees text. `craft_all`:
-    CRAFT always. `ppocr`: PP-OCR always. Or `off`."""
+    small size. `fast_v3`: the same, and `clipmill score` replaces the values of its earlier versions. `craft`: CRAFT
+    where PP-OCR sees text. `craft_all`: CRAFT always. `ppocr`: PP-OCR always. Or `off`."""
     cpus: float = Field(default=1.0, gt=0)
     """CPUs per actor."""
     gpus: Gpus = "auto"
@@ -199,12 +209,12 @@ class ScoreVersions(_Section):
     motion_coarse: Literal["auto", 1, 2] = "auto"
     """1: the paper's flow at 2 fps. 2: it follows fast motion. `auto`: the dataset's; for a new one 2, or 1 with the
     profile paper."""
-    sharpness: Literal["auto", 1, 2] = "auto"
-    """1: a small clip counts as blurry. `auto`: the dataset's; for a new one 2."""
-    block_damage: Literal["auto", 1, 2] = "auto"
-    """1: straight edges can count as blocks. `auto`: the dataset's; for a new one 2."""
-    copy_signature: Literal["auto", 1, 2] = "auto"
-    """1: clips that only move alike can count as copies. `auto`: the dataset's; for a new one 2."""
+    sharpness: Annotated[Literal["auto", 1, 2], _Offered] = "auto"
+    """2: `clipmill score` replaces stored values of version 1. `auto`: they stay, and new clips get version 2."""
+    block_damage: Annotated[Literal["auto", 1, 2], _Offered] = "auto"
+    """As `sharpness`."""
+    copy_signature: Annotated[Literal["auto", 1, 2], _Offered] = "auto"
+    """As `sharpness`."""
 
 
 class Scores(_Section):

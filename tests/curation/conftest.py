@@ -7,18 +7,18 @@ import numpy as np
 import pytest
 
 if TYPE_CHECKING:
-    from curation.scorers.embedding.conse import ConseSimilarity
+    from curation.scorers.embedding.clip_embeddings import ClipSimilarity
 
 
 @pytest.fixture(scope="session")
-def conse() -> "ConseSimilarity":
-    """The packaged image-text model, on one thread."""
+def similarity() -> "ClipSimilarity":
+    """The image-text model of the profile `offline`, on one thread."""
     import torch  # here, so that one test of another thing starts seconds earlier
 
-    from curation.scorers.embedding.conse import ConseSimilarity
+    from curation.weights.registry import choose, load
 
     torch.set_num_threads(1)
-    return ConseSimilarity()
+    return load(choose("offline")["similarity"])
 
 
 @pytest.fixture(scope="module")

@@ -55,10 +55,8 @@ def test_the_simulation_refuses_what_cuda_refuses():
     ("role", "name", "weights", "options", "dtype"),
     [
         ("flow", "farneback_torch", None, {}, torch.float32),
-        pytest.param("flow", "rife", None, {}, torch.bfloat16, marks=pytest.mark.long),
         ("flow", "raft_small", raft, {"pixels": 1, "updates": 1}, torch.bfloat16),
         ("text", "craft_all", None, {}, torch.bfloat16),
-        pytest.param("similarity", "conse", None, {}, torch.float32, marks=pytest.mark.long),
         (
             "similarity",
             "clip_vit_b32_openai",

@@ -13,6 +13,7 @@ from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
+from curation.weights.retired import retired_model
 
 if TYPE_CHECKING:  # a spec names presets, and does not need DuckDB
     from curation.decisions.by_part import Scores
@@ -94,11 +95,15 @@ def partly_measured(rules: Mapping[str, Any], scores: "Scores", *, crop: bool) -
     """The rules whose score some clips have, while others have neither a value nor an error.
 
     Percentages of a model's score are not among them: a job may run a model only on the clips that it still keeps.
+    A retired model's are, since new clips cannot get it; unless it failed on some clips, which must stay dropped.
     """
     from curation.decisions.reasons import judged_score, read_for
 
     def is_for_all_clips(name: str) -> bool:
-        return not _PERCENTAGES.intersection(rules[name] or ()) or scores.score(name).role is None
+        if not _PERCENTAGES.intersection(rules[name] or ()) or scores.score(name).role is None:
+            return True
+        stored = scores.provenance(scores.score(name))
+        return not stored.failed and any(map(retired_model, stored.models))
 
     names = [name for name in rules if name != COPIES and is_for_all_clips(name)]
     score_of = {name: "crop_area" if name == "crop_loss" else name for name in names}

@@ -88,7 +88,7 @@ class CaptionMerger:
     """An instruction-tuned language model through transformers.
 
     Args:
-        weights: a folder with a model, or a GGUF file; those of the profile `offline` if left out.
+        weights: a folder with a model; those of the profile `offline` if left out.
         name: recorded with the caption; from the model's configuration if left out. The prompt's version is added.
         batch: clips per call; by default 64 on a GPU, and 16 on a CPU.
         new_words: share of the content words of a merged caption that may be in neither caption.
@@ -119,7 +119,7 @@ class CaptionMerger:
         self._tokenizer.padding_side = "left"
         if self._tokenizer.pad_token_id is None:
             self._tokenizer.pad_token = self._tokenizer.eos_token
-        self.name = f"{name or (path.stem if path.is_file() else path.name)}{self.name_ending}"
+        self.name = f"{name or path.name}{self.name_ending}"
         self._new_words = new_words
         self._batches = Batches(caption_batch(batch, device, on_cpu=16), self.name)
 
@@ -281,16 +281,12 @@ def _load(path: Path, dtype: Any) -> tuple[Any, Any]:
     from transformers.utils import logging
 
     logging.disable_progress_bar()
-    where: dict[str, Any] = {"local_files_only": True}
-    folder = path
-    if path.is_file():
-        where["gguf_file"] = path.name
-        folder = path.parent
     try:
-        model, report = AutoModelForCausalLM.from_pretrained(folder, dtype=dtype, output_loading_info=True, **where)
-        tokenizer = AutoTokenizer.from_pretrained(folder, **where)
+        model, report = AutoModelForCausalLM.from_pretrained(
+            path, dtype=dtype, output_loading_info=True, local_files_only=True
+        )
+        tokenizer = AutoTokenizer.from_pretrained(path, local_files_only=True)
     except (OSError, ValueError, RuntimeError, ImportError) as error:
         raise WeightsUnavailable(f"{path} is not a language model: {str(error).splitlines()[0]}") from error
-    if not path.is_file():
-        refuse_missing(report, path)
+    refuse_missing(report, path)
     return model.eval(), tokenizer

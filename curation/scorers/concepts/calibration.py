@@ -52,7 +52,7 @@ class Calibration(NamedTuple):
 _MEASURED = {
     "siglip2_b16": Calibration(text=Scale(60, 0.12), examples=Scale(20, 0.8)),
     "clip_vit_b32_openai": Calibration(text=Scale(55, 0.096), examples=Scale(20, 0.8)),
-    "conse": Calibration(text=Scale(13.5, 0.22), examples=Scale(40, 0.94)),
+    "conse": Calibration(text=Scale(13.5, 0.22), examples=Scale(40, 0.94)),  # retired; for stored embeddings
 }
 
 # From the same part. A phrase is general if it is closer to the background than this quantile of the everyday ones.

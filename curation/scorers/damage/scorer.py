@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from curation.errors import CannotScore
-from curation.scorers.base import Revised
+from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput
 
@@ -19,7 +19,7 @@ _SLIGHT_DAMAGE = 0.4  # so little shows no certain grid, but still tells the wor
 _MARGIN = 0.01  # of a line, where the edge of a bar may remain
 
 
-class Damage(Revised):
+class Damage(BuiltIn):
     stage = SOURCE
     frames = replace(SMALL_FRAMES, whole=True)
     needs_luma = True
@@ -58,6 +58,9 @@ class Damage(Revised):
         ),
     )
 
+    def model(self, column: Column) -> str:
+        return "block_damage@2" if column.name == "block_damage" else super().model(column)
+
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]
 
@@ -80,9 +83,8 @@ class Damage(Revised):
             "blended_frames": measures.blended_frames(seen.inside_bars(seen.run)),
             "flat_color": measures.flat_color(planes[..., ::_COLOR_STEP_PX, ::_COLOR_STEP_PX].copy()),
         }
-        if self.revision == 2:
-            certainty = min(map(measures.grid_certainty, both))
-            values["block_damage"] = min(values["block_damage"], max(certainty, _SLIGHT_DAMAGE))
+        certainty = min(map(measures.grid_certainty, both))
+        values["block_damage"] = min(values["block_damage"], max(certainty, _SLIGHT_DAMAGE))
         return {name: round(value, 3) for name, value in values.items()}
 
 

@@ -26,9 +26,9 @@ THRESHOLDS = {"conse": 0.93, "clip_vit_b32": 0.93, "clip": 0.95, "siglip2": 0.93
 
 Measured on shots of 94 real films (those of `tests/benchmarks/lists/search_films.json`) and on copies of them, at two
 thirds of the size and encoded again: CLIP ViT-B/32 finds 59 % of the copies and takes no two films for one; shots of
-one scene are above the threshold, too, where the picture hardly changes. `conse` finds 89 %, but also 91 of 4371 pairs
-of films that have nothing in common. Of 222,483 pairs of shots from different videos, 15 reach the threshold with
-SigLIP 2, and 29 with CLIP ViT-B/32. The larger CLIP models were not measured."""
+one scene are above the threshold, too, where the picture hardly changes. Of 222,483 pairs of shots from different
+videos, 15 reach the threshold with SigLIP 2, and 29 with CLIP ViT-B/32. The larger CLIP models were not measured.
+`conse` is retired, but its stored embeddings are still compared with each other."""
 
 _BLOCK = 2048
 

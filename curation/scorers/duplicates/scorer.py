@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from curation.scorers.base import BuiltIn, Revised
+from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column
 from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput
 
@@ -21,7 +21,8 @@ class Fingerprint(BuiltIn):
         return [fingerprint(frames.picture.of(frames.sampled)) for frames in map(frames_of, clips)]
 
 
-class Signature(Revised):
+class Signature(BuiltIn):
+    version = 2
     stage = SOURCE
     frames = replace(SMALL_FRAMES, whole=True)
     needs_luma = True
@@ -35,5 +36,4 @@ class Signature(Revised):
         from curation.scorers.frames import frames_of
 
         frames = frames_of(clip)
-        in_color = clip.frames if self.revision == 2 else None
-        return signature(frames.inside_bars(frames.run), frames.run_edges_s, in_color)
+        return signature(frames.inside_bars(frames.run), frames.run_edges_s, clip.frames)

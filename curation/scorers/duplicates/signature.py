@@ -2,7 +2,7 @@
 
 The coefficients are a tiny, smooth video. Mirroring, cropping and trimming are linear maps of them, so two signatures
 can be aligned without their frames. Copies then agree in how the image changes, and two takes of one scene do not.
-Rendered clips can change alike too, so version 2 also compares their backgrounds and the color of what moves.
+Rendered clips can change alike too, so their backgrounds and the color of what moves are compared as well.
 The constants were chosen on the tuning part of tests/benchmarks/similarity/copies.py.
 """
 
@@ -65,20 +65,19 @@ class _Agreement(NamedTuple):
 
 
 def signature(
-    frames: NDArray[np.uint8], edges_s: NDArray[np.float64], in_color: NDArray[np.uint8] | None = None
+    frames: NDArray[np.uint8], edges_s: NDArray[np.float64], in_color: NDArray[np.uint8]
 ) -> NDArray[np.float32]:
     """Return the signature of (N, H, W) frames without bars, which start and end at the N + 1 times `edges_s`.
 
-    A blank clip gets zeros, which match nothing. Version 2 needs `in_color`, which is some of the frames as RGB.
+    A blank clip gets zeros, which match nothing. `in_color` is some of the frames as RGB.
     """
     rows, columns = (_transform(_pixel_edges(side), _SIDE) for side in frames.shape[1:])
     duration_s = edges_s[-1] - edges_s[0]
     spectra = np.stack([rows @ frame @ columns.T for frame in frames])
     video = np.tensordot(_transform((edges_s - edges_s[0]) / duration_s, _TIMES), spectra, 1)
     values = np.concatenate([_key(video), [duration_s], video.ravel()]).astype(np.float32)
-    if in_color is not None:
-        color = _moving_color(in_color)
-        values[[_MARK, _CB, _CR]] = -1, color.real, color.imag
+    color = _moving_color(in_color)
+    values[[_MARK, _CB, _CR]] = -1, color.real, color.imag
     return values if np.linalg.norm(video[0].ravel()[1:]) >= _BLANK else np.zeros_like(values)
 
 

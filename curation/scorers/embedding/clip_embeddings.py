@@ -1,7 +1,12 @@
 """CLIP embeddings by open_clip: image tower on frames, text tower on captions (Stable Video Diffusion, App. C).
 
 The paper takes the first, centre and last frame and the cosine to every caption; the same image embeddings feed the
-aesthetic head, search and near-duplicate detection, stored as float16. Stage contract: see conse.py.
+aesthetic head, search and near-duplicate detection, stored as float16. Every similarity model has
+
+    name, dimension             recorded with the column, length of an embedding
+    frame_short_side_px         frames at this size or larger, RGB
+    embed_images(frames) -> (N, dimension) float32, unit length; raises CannotScore
+    embed_texts(texts) -> (N, dimension) float32, unit length
 
 Weights are a file (OpenAI's published TorchScript archives, or an open_clip checkpoint) of a named architecture, or a
 folder in the layout of the hub: `open_clip_config.json` beside `open_clip_model.safetensors` or
@@ -15,7 +20,6 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.embedding.clip_texts import ClipTexts
 from curation.scorers.embedding.frame_size import check_size
 from curation.scoring.batching import Batches
 from curation.weights.compat import ensure_torchvision
@@ -62,11 +66,6 @@ class ClipSimilarity:
         self.dimension = _text_width(self._model)
         self._images = Batches(batch, self.name)
         self._texts = Batches(batch, self.name)
-
-    @staticmethod
-    def text_tower(weights: Sequence[Path]) -> ClipTexts | None:
-        """What embeds a few texts as this does, without loading the rest; None where only the whole can be loaded."""
-        return ClipTexts(weights[0]) if ClipTexts.reads(weights[0]) else None
 
     def embed_images(self, frames: Sequence[NDArray[np.uint8]]) -> NDArray[np.float32]:
         """(N, dimension) unit vectors of N RGB frames of any sizes. Raises CannotScore: `too_small`."""

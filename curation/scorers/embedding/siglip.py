@@ -1,4 +1,4 @@
-"""SigLIP 2 embeddings (Tschannen et al. 2025), through transformers. Stage contract: see conse.py.
+"""SigLIP 2 embeddings (Tschannen et al. 2025), through transformers. Stage contract: see clip_embeddings.py.
 
 The model sees the whole frame, squeezed into a square, where CLIP sees the middle square.
 """
@@ -13,7 +13,6 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from curation.scorers.embedding.frame_size import check_size
-from curation.scorers.embedding.siglip_texts import SiglipTexts, padding_tokenizer
 from curation.scoring.batching import Batches
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
@@ -50,14 +49,6 @@ class Siglip:
         self.dimension = int(self._config.vision_config.hidden_size)
         self.frame_short_side_px = int(self._config.vision_config.image_size)
         self._batches = Batches(_CPU_BATCH if device == "cpu" else batch, name)
-
-    @staticmethod
-    def text_tower(weights: Sequence[Path]) -> SiglipTexts | None:
-        """What embeds a few texts as this does, without loading the rest; None where only the whole can be loaded."""
-        try:
-            return SiglipTexts(weights[0])
-        except WeightsUnavailable:
-            return None
 
     def embed_images(self, frames: Sequence[NDArray[np.uint8]]) -> NDArray[np.float32]:
         """(N, dimension) unit vectors of N RGB frames of any sizes. Raises CannotScore: `too_small`."""
@@ -119,7 +110,14 @@ class Siglip:
 
     @cached_property
     def _tokenizer(self) -> Any:
-        return padding_tokenizer(self._folder, self._config.text_config.max_position_embeddings)
+        """The model was trained on lower-case text that is padded to its full context."""
+        from tokenizers import Tokenizer
+
+        length = self._config.text_config.max_position_embeddings
+        tokenizer = Tokenizer.from_file(str(self._folder / "tokenizer.json"))
+        tokenizer.enable_truncation(length)
+        tokenizer.enable_padding(length=length, pad_id=tokenizer.token_to_id("<pad>"))
+        return tokenizer
 
     def _loaded(self, kind: Any, **options: Any) -> Any:
         from safetensors import SafetensorError

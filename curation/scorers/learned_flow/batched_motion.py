@@ -36,18 +36,13 @@ Clip = tuple[NDArray[np.uint8], NDArray[np.floating[Any]]]
 
 
 class BatchedMotion:
-    """The part that all flow networks share. A subclass gives `_size` and `_flow`.
-
-    Args:
-        max_pairs: a longer clip is scored on so many pairs, spread evenly over it; None for all.
-    """
+    """The part that all flow networks share. A subclass gives `_size` and `_flow`."""
 
     name: str
     frame_short_side_px: int
 
-    def __init__(self, *, device: str, batch: int, max_pairs: int | None = None) -> None:
+    def __init__(self, *, device: str, batch: int) -> None:
         self._device = torch.device(device)
-        self._max_pairs = max_pairs
         self._batches = Batches(batch, self.name)
 
     def _size(self, height: int, width: int) -> tuple[int, int]:
@@ -78,7 +73,6 @@ class BatchedMotion:
     ) -> list[_Score | CannotScore]:
         results: list[_Score | CannotScore | None] = [None] * len(clips)
         gaps: dict[int, NDArray[np.float64]] = {}
-        chosen: dict[int, list[int]] = {}
         by_size: dict[tuple[int, ...], list[tuple[int, int]]] = {}
         for index, (frames, times_s) in enumerate(clips):
             try:
@@ -87,17 +81,16 @@ class BatchedMotion:
                 results[index] = error
                 continue
             pairs = by_size.setdefault(frames.shape[1:], [])
-            chosen[index] = _spread(len(frames) - 1, self._max_pairs)
-            pairs.extend((index, k) for k in chosen[index])
+            pairs.extend((index, k) for k in range(len(frames) - 1))
         fields: dict[tuple[int, int], tuple[NDArray[np.float32], ...]] = {}
         for pairs in by_size.values():
             reduced = self._batches.map(lambda batch: self._reduced_flow(clips, batch, confidence), pairs)
             fields.update(zip(pairs, reduced, strict=True))
         for index, gap in gaps.items():
-            mine = [fields[index, k] for k in chosen[index]]
+            mine = [fields[index, k] for k in range(len(gap))]
             flows, *weights = map(np.stack, zip(*mine, strict=True))
             try:
-                results[index] = aggregate(flows, gap[chosen[index]], *weights)
+                results[index] = aggregate(flows, gap, *weights)
             except CannotScore as error:
                 results[index] = error
         return [result for result in results if result is not None]
@@ -126,13 +119,6 @@ class BatchedMotion:
         if tuple(pictures.shape[2:]) != size:
             pictures = F.interpolate(pictures, size=size, mode="bilinear", antialias=True, align_corners=False)
         return pictures
-
-
-def _spread(count: int, most: int | None) -> list[int]:
-    """Numbers from 0 to count - 1: all, or `most` of them at even distances."""
-    if most is None or count <= most:
-        return list(range(count))
-    return [(2 * k + 1) * count // (2 * most) for k in range(most)]
 
 
 def _texture(pictures: torch.Tensor, size: tuple[int, int]) -> torch.Tensor:

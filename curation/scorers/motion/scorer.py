@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from curation.scorers.base import Revised
+from curation.scorers.base import BuiltIn
 from curation.scorers.motion.camera import LABELS
 from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput, Context
@@ -31,7 +31,9 @@ _COLUMNS = {
 }
 
 
-class Motion(Revised):
+class Motion(BuiltIn):
+    """`as_paper`: take the flow between frames 0.5 s apart, instead of chaining it through the frames between."""
+
     stage = SOURCE
     frames = SMALL_FRAMES
     needs_luma = True
@@ -71,12 +73,15 @@ class Motion(Revised):
         ),
     )
 
-    def _first_model(self, column: Column) -> str:
+    def __init__(self, *, as_paper: bool = False) -> None:
+        self._as_paper = as_paper
+
+    def model(self, column: Column) -> str:
         from curation.scorers.motion._camera_label import NAME, WEIGHTS
         from curation.scorers.motion.coarse_flow import CoarseMotion
 
         models = {"camera": with_hashes(NAME, WEIGHTS), "motion.subject": "camera_path"}
-        return models.get(column.name, CoarseMotion.name)
+        return models.get(column.name, CoarseMotion.name if self._as_paper else "motion_coarse@2")
 
     def setup(self, context: Context) -> None:
         from curation.scorers.motion.coarse_flow import CoarseMotion
@@ -89,7 +94,7 @@ class Motion(Revised):
     def _measure(self, clip: ClipInput) -> dict[str, float]:
         from curation.scorers.motion._chained_flow import chained_motion
 
-        return self._motion.measure(clip.frames, clip.times) if self.revision == 1 else chained_motion(clip)
+        return self._motion.measure(clip.frames, clip.times) if self._as_paper else chained_motion(clip)
 
 
 def _path_values(clip: ClipInput) -> dict[str, Any]:

@@ -5,15 +5,15 @@ from collections.abc import Sequence
 from typing import Any
 
 from curation.errors import CannotScore
-from curation.scorers.base import Revised
+from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SOURCE, ClipInput
 
-_MODELS = {"split_screen": "exact_seam", "shake": "camera_path"}
+_MODELS = {"sharpness": "sharpness@2", "split_screen": "exact_seam", "shake": "camera_path"}
 _MODELS |= dict.fromkeys(("repeated_frames", "stutter", "true_fps"), "regular_repeats")
 
 
-class Quality(Revised):
+class Quality(BuiltIn):
     stage = SOURCE
     needs_luma = True
     needs = ("picture_area", "crop_area")
@@ -92,7 +92,7 @@ class Quality(Revised):
     def name(self) -> str:
         return "image_quality"
 
-    def _first_model(self, column: Column) -> str:
+    def model(self, column: Column) -> str:
         return _MODELS.get(column.name, self.name)
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
@@ -111,7 +111,7 @@ class Quality(Revised):
         measures = (quality.exposure, quality.graphics, split_screen)
         values = {measure.__name__: round(measure(frames), 4) for measure in measures}
         own_scale = math.sqrt(clip.row["width"] * clip.row["height"] / seen.sampled[0].size)
-        values["sharpness"] = round(quality.sharpness(frames, own_scale if self.revision == 2 else 1), 4)
+        values["sharpness"] = round(quality.sharpness(frames, own_scale), 4)
         if min(len(frames), len(scene.run)) < 2:
             missing = CannotScore("too_short", "motion shows between two frames")
             return {column.name: values.get(column.name, missing) for column in self.columns}

@@ -35,10 +35,10 @@ class _In16Bits(PPOCRTextArea):
 class FastTextArea(_In16Bits):
     """`detect` takes the frames of one clip. `large`: see `boxes`.
 
-    Without `small_print` it is the first version, and without `reread` the second. A dataset keeps its version.
+    `small_print`: `boxes` also looks for small print, and reads a doubtful large box twice.
     """
 
-    name = "pp_ocr_v6_small_fast"
+    name = "pp_ocr_v6_small_fast@3"
 
     def __init__(
         self,
@@ -49,26 +49,17 @@ class FastTextArea(_In16Bits):
         canvas_px: int = LOOK_PX,
         large: float = 0.1,
         small_print: bool = True,
-        reread: bool = True,
     ) -> None:
         super().__init__(weights=weights, threads=threads, canvas_px=canvas_px, surely=_SURE_BOX)
         self._glance = _In16Bits(weights=weights, threads=threads, canvas_px=_GLANCE_PX)
         self._fine = _In16Bits(weights=weights, threads=threads, canvas_px=FINE_PX, surely=_SURE_BOX)
-        self._large, self._sees_small_print = large, small_print
-        self._rereads = small_print and reread
-        self.name += self.name_ending(small_print=small_print, reread=reread)
+        self._large, self._is_thorough = large, small_print
         self._recognizer = str(weights[1] if weights and len(weights) > 1 else PP_OCR_RECOGNIZER.path()), threads
-
-    @staticmethod
-    def name_ending(*, small_print: bool = True, reread: bool = True, **_: object) -> str:
-        if not small_print:
-            return ""
-        return "@3" if reread else "@2"
 
     def boxes(self, frame: NDArray[np.uint8]) -> list[Polygon]:
         """Most false boxes are large, so a line higher than `large` of the frame's short side must be readable."""
         found = []
-        is_fine = self._sees_small_print and has_small_print(frame)
+        is_fine = self._is_thorough and has_small_print(frame)
         for box in fine_boxes(self._fine, frame) if is_fine else super().boxes(frame):
             centre, (width, height), angle = cv2.minAreaRect(box)
             if abs(angle) > 45:
@@ -86,26 +77,21 @@ class FastTextArea(_In16Bits):
         known = self.boxes(middle)
         found = []
         for frame in frames:
-            if frame is middle or (
-                _looks_the_same(frame, middle) and self._has_lines(frame) == self._has_lines(middle)
-            ):
+            if frame is middle or (_looks_the_same(frame, middle) and has_lines(frame) == has_lines(middle)):
                 found.append(known)
             else:
                 found.append(self.boxes(frame) if known or self._may_have_text(frame) else [])
         return found
 
     def _may_have_text(self, frame: NDArray[np.uint8]) -> bool:
-        return self._has_lines(frame) or self._glance.suspects(frame)
-
-    def _has_lines(self, frame: NDArray[np.uint8]) -> bool:
-        return self._sees_small_print and has_lines(frame)
+        return has_lines(frame) or self._glance.suspects(frame)
 
     def _is_readable(
         self, frame: NDArray[np.uint8], centre: tuple[float, float], width: float, height: float, angle: float
     ) -> bool:
         if height > _VERTICAL * width:  # vertical text, which the recognizer reads on its side
             width, height, angle = height, width, angle + 90
-        is_large = self._rereads and width * height > _REREAD_AREA * frame.shape[0] * frame.shape[1]
+        is_large = self._is_thorough and width * height > _REREAD_AREA * frame.shape[0] * frame.shape[1]
 
         def characters(size: float, direction: int) -> int:
             line = _straight_line(frame, centre, size * width, size * height, angle)

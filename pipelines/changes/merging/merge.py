@@ -22,7 +22,8 @@ from curation.decisions.rules import RulesError
 from curation.fetch.location import local_uri
 from curation.fetch.store_urls import distinct
 from curation.plural import plural
-from curation.weights.versions import REVISED, have_one_scale, second_version
+from curation.weights.retired import mixed_version
+from curation.weights.versions import have_one_scale
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.stamps import table_files
 from pipelines.catalog.tables.change import Change
@@ -292,12 +293,12 @@ def _check_models(members: Sequence[Member], staged: StagedClips, spec: Spec, ma
     def named(numbers: set[int]) -> str:
         return some_of(members[number] for number in sorted(numbers))
 
-    mixed, outdated, revised, lacking = [], [], [], dict[str, list[str]]()
+    mixed, outdated, revised, lacking = [], [], dict[str, str](), dict[str, list[str]]()
     for column, models in staged.scored.items():
         if column in spec.embedded_concepts():  # the merge scores them anew
             continue
-        if column in REVISED and set(models) == {REVISED[column], second_version(column)}:
-            revised.append(column)
+        if version := mixed_version(models):
+            revised[column] = f"--set {version.renewal}"
         elif len(models) > 1 and have_one_scale(models):
             outdated.append(column)
         elif len(models) > 1:
@@ -319,10 +320,9 @@ def _check_models(members: Sequence[Member], staged: StagedClips, spec: Spec, ma
     if any("copy_signature" in columns for columns in lacking.values()):
         warnings.append("clips from before 0.6 get copy_signature from `clipmill score --only old-fingerprints`")
     if outdated:
-        command = "clipmill score --set scores.text=fast_v3" if "text_area" in outdated else "clipmill score"
-        warnings.append(f"some clips have {some_of(outdated)} from an earlier version; `{command}` updates them")
+        warnings.append(f"some clips have {some_of(outdated)} from an earlier version; `clipmill score` updates them")
     if revised:
-        options = " ".join(f"--set scores.versions.{column}=2" for column in revised)
+        options = " ".join(dict.fromkeys(revised.values()))
         warnings.append(
             f"the parts have different versions of {', '.join(revised)}; "
             f"to give all clips the newer one, run `clipmill score` with {options}"

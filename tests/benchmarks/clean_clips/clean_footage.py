@@ -59,13 +59,12 @@ def mistakes(exported: Sequence[Delivered], rows: Sequence[dict[str, Any]], vide
 
 
 def print_false_alarms(videos: dict[str, Labels]) -> None:
-    """Print in how many frames of these videos without text the default detector and its predecessor find some."""
+    """Print in how many frames of these videos without text the default detector finds some."""
     of_videos = (decoded(Path(path), video["clips"][-1]["span_s"][1]) for path, video in videos.items())
     frames = [cv2.cvtColor(frame, cv2.COLOR_GRAY2RGB) for some in of_videos for frame in some]
-    table = []
-    for detector in (FastTextArea(reread=False), FastTextArea()):
-        areas = np.array([union_ratio(detector.boxes(frame), *frame.shape[:2]) for frame in frames])
-        table.append([detector.name, len(frames), int((areas > 0).sum()), int((areas > _MOST_TEXT).sum())])
+    detector = FastTextArea()
+    areas = np.array([union_ratio(detector.boxes(frame), *frame.shape[:2]) for frame in frames])
+    table = [[detector.name, len(frames), int((areas > 0).sum()), int((areas > _MOST_TEXT).sum())]]
     print_table(["detector", "frames without text", "with a box", "above 7 %"], table)
 
 

@@ -1,9 +1,9 @@
-"""The CPU paths of CLIP and RIFE against plain float32: CPU time and agreement, on one thread.
+"""The CPU path of CLIP against plain float32: CPU time and agreement, on one thread.
 
-    python -m tests.benchmarks.scores.cpu_models FOLDER [flow] [clip] [--part tuning] [--clips 60] [--profile small]
+    python -m tests.benchmarks.scores.cpu_models FOLDER [--part tuning] [--clips 60] [--profile small]
 
 A clip is the first labelled one of a video of clean_videos.json, up to 6.5 s. Both sides take turns on the same clips.
-Decoding and loading are left out; compiling RIFE for each new frame size is reported apart.
+Decoding and loading are left out.
 Aesthetics need LAION's head.
 To see a CPU without AVX-512, set ONEDNN_MAX_CPU_ISA, FBGEMM_ENABLE_INSTRUCTIONS and MKL_ENABLE_INSTRUCTIONS to AVX2,
 and ATEN_CPU_CAPABILITY to avx2.
@@ -33,12 +33,12 @@ TEXTS = (
 )
 
 
-def sampled(path: str, span_s: Sequence[float], short_side_px: int, count: int | None = None) -> np.ndarray:
-    """`count` frames from the first to the last, or frames at 2 fps."""
+def sampled(path: str, span_s: Sequence[float], short_side_px: int, count: int) -> np.ndarray:
+    """`count` frames from the first to the last."""
     info = probe(Path(path))
     times = (info.pts - info.pts[0]) * float(info.time_base)
     first, last = span_s[0] + 0.05, min(span_s[1] - 0.05, span_s[0] + 6.5)
-    wanted = np.linspace(first, last, count) if count else np.arange(first, last, 0.5)
+    wanted = np.linspace(first, last, count)
     nearest = np.abs(times[:, None] - wanted).argmin(0)
     return FilmFrames(info, small_short_side_px=short_side_px).small(info.pts[nearest])[1]
 
@@ -64,18 +64,6 @@ def agreement(name: str, old: np.ndarray, new: np.ndarray) -> None:
     )
 
 
-def flow(spans: dict[str, Any], profile: str) -> None:
-    clips = [(frames := sampled(*each, 128), np.arange(len(frames)) / 2) for each in spans.items()]
-    choice = choose(profile, {"flow": {"implementation": "rife"}})["flow"]
-    old, new = load(choice, int8=False), load(choice)
-    with timed() as cost:
-        new.magnitudes([*{frames.shape[1:]: (frames[:2], times[:2]) for frames, times in clips}.values()])
-    print(f"compiling: {cost.cpu_s:.1f} CPU s")
-    scores = compared("RIFE, clips", clips, lambda some: [each.score for each in old.score_many(some)], new.magnitudes)
-    agreement("motion.flow", *scores)
-    print(f"  median ratio {np.median(scores[1] / scores[0]):.3f}")
-
-
 def clip(spans: dict[str, Any], profile: str) -> None:
     frames, choices = [frame for each in spans.items() for frame in sampled(*each, 480, 3)], choose(profile)
     old, new = load(choices["similarity"], int8=False), load(choices["similarity"])
@@ -97,7 +85,6 @@ def clip(spans: dict[str, Any], profile: str) -> None:
 if __name__ == "__main__":
     parser = new_parser(__doc__)
     parser.add_argument("folder", type=Path)
-    parser.add_argument("models", nargs="*", default=["flow", "clip"])
     parser.add_argument("--part", default="test")
     parser.add_argument("--clips", type=int, default=60)
     parser.add_argument("--profile", default="small")
@@ -105,6 +92,4 @@ if __name__ == "__main__":
     torch.set_num_threads(1)
     labelled = [(path, each) for path, each in find_videos(asked.folder, asked.part, "half").items() if each["clips"]]
     with torch.inference_mode():
-        for name in asked.models:
-            chosen = {path: each["clips"][0]["span_s"] for path, each in labelled[: asked.clips]}
-            {"flow": flow, "clip": clip}[name](chosen, asked.profile)
+        clip({path: each["clips"][0]["span_s"] for path, each in labelled[: asked.clips]}, asked.profile)

@@ -77,9 +77,7 @@ def rows(folder: Path, device: str, tiny: bool, count: int) -> Iterator[Row]:
     from curation.scorers.captions.merge import CaptionMerger
     from curation.scorers.captions.videoblip import VideoBlipCaptioner
     from curation.scorers.embedding.clip_embeddings import ClipSimilarity, preprocess
-    from curation.scorers.embedding.conse import ConseSimilarity
     from curation.scorers.learned_flow.raft import RaftMotion
-    from curation.scorers.learned_flow.rife import RifeMotion
     from curation.scorers.motion.farneback_torch import FarnebackTorchMotion
     from curation.scorers.nsfw import OpenNsfw
     from curation.scorers.text.text_area import CraftTextArea
@@ -96,7 +94,6 @@ def rows(folder: Path, device: str, tiny: bool, count: int) -> Iterator[Row]:
         return Row(name, make, score, lambda model: np.array(score(model)), decode_s if decode else 0.0)
 
     yield motion("farneback_torch", lambda: FarnebackTorchMotion(device=device), False)
-    yield motion("rife", lambda: RifeMotion(device=device, batch=8 if tiny else 64), False)
     for size, build in () if tiny else (("small", raft_small), ("large", raft_large)):  # it has no tiny size
         file = folder / f"raft_{size}.pth"
         torch.save(build(weights=None).state_dict(), file)
@@ -107,7 +104,6 @@ def rows(folder: Path, device: str, tiny: bool, count: int) -> Iterator[Row]:
         yield motion(f"raft_{size}", raft, True)
         file.unlink()
     embed = lambda model: model.embed_images(keys)  # noqa: E731
-    yield Row("conse", lambda: ConseSimilarity(device=device), embed, embed)
     clip = _open_clip(folder / "clip", "ViT-L-14-quickgelu", tiny_open_clip.CLIP, tiny)
     yield Row("clip ViT-L/14", lambda: ClipSimilarity(weights=[clip], device=device), embed, embed)
     head = folder / "linear.pth"

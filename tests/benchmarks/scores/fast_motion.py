@@ -83,7 +83,7 @@ def main() -> None:
     shots = [Shot.random(random, SEEN[number % len(SEEN)]) for number in range(options.shots)]
     rendered = [rendered_clip(shot) for shot in shots]
     table = []
-    for scorer in (Motion().first_version(), Motion()):
+    for version, scorer in enumerate((Motion(as_paper=True), Motion()), start=1):
         scorer.setup(Context())
         started = time.process_time()
         scores = np.array([row["motion_coarse"] for row in scorer.score(clips)])
@@ -92,7 +92,7 @@ def main() -> None:
         of_shots = [row["motion_coarse"] for row in scorer.score(rendered)]
         correlation = np.corrcoef(of_shots, [shot.travel for shot in shots])[0, 1]
         slow = f"{np.median(scores[is_slow]):.3f}" if is_slow.any() else ""
-        table.append([scorer.revision, f"{close} of {is_fast.sum()}", slow, f"{correlation:.2f}", f"{cost_ms:.1f}"])
+        table.append([version, f"{close} of {is_fast.sum()}", slow, f"{correlation:.2f}", f"{cost_ms:.1f}"])
     print(f"{len(clips)} clips, of which {is_slow.sum()} are slow")
     print_table(["version", "fast clips within 30 %", "median slow clip", "rendered speed", "CPU ms a second"], table)
 

@@ -102,7 +102,7 @@ def main() -> None:
     parser.add_argument("--pages", type=int, default=100)
     parser.add_argument("--seed", type=int, default=1, help="the detectors were tuned on 0")
     parser.add_argument("--fonts", type=Path, help="a folder of .ttf files, besides Pillow's own font")
-    parser.add_argument("--detectors", default="fast,fast_v1", help="with commas between them")
+    parser.add_argument("--detectors", default="fast", help="with commas between them")
     options = parser.parse_args()
     fonts = sorted(options.fonts.glob("*.ttf")) if options.fonts else []
     pages = write_pages(options.work, options.pages, options.seed, fonts)

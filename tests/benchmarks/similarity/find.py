@@ -1,9 +1,9 @@
 """Searching a large dataset: building the index, its size, and the time and recall of queries.
 
-    python -m tests.benchmarks.similarity.find [--clips 1000000] [--size 384] [--dataset GROWN] [--queries 10]
+    python -m tests.benchmarks.similarity.find [--clips 1000000] [--size 512] [--dataset GROWN] [--queries 10]
 
 It writes clips with embeddings of `--size` numbers in 2,000 clusters, and with a short caption each. A million need
-2 GB of disk. With `--dataset`, such as one of `grown_dataset`, it searches that one, and stores the index there.
+3 GB of disk. With `--dataset`, such as one of `grown_dataset`, it searches that one, and stores the index there.
 Recall is the fraction of the exact search's first 20 clips that are found; `search_recall` measures it on real frames.
 """
 
@@ -23,7 +23,7 @@ import pyarrow.parquet as pq
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.decisions.clip_set import ClipSet
-from curation.scorers.embedding.conse import ConseSimilarity
+from curation.weights.registry import choose, name_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows.journal import Edits
@@ -32,7 +32,7 @@ from pipelines.search.index import FOLDER, update_index
 from pipelines.store.commit import ROWS_PER_FILE
 from tests.benchmarks import harness
 
-SIZE, CLUSTERS, NEAREST = 384, 2000, 20
+SIZE, CLUSTERS, NEAREST = 512, 2000, 20
 IN_BROWSE = 1000  # clips that a page asks for
 SUBJECTS = ["dog", "cat", "car", "tree", "boat", "man", "woman", "child"]
 PLACES = ["street", "beach", "river", "mountain", "train", "harbour", "field", "kitchen"]
@@ -41,6 +41,7 @@ PLACES = ["street", "beach", "river", "mountain", "train", "harbour", "field", "
 def write_dataset(root: Path, clips: int, size: int = SIZE) -> None:
     """`clips` clips of as many sources as there are files."""
     rng = np.random.default_rng(0)
+    model = name_of(choose("offline")["similarity"])
     centres = rng.standard_normal((CLUSTERS, size), np.float32)
     for folder in ("clips", "sources"):
         (root / folder).mkdir(parents=True)
@@ -57,7 +58,7 @@ def write_dataset(root: Path, clips: int, size: int = SIZE) -> None:
             "start_s": np.arange(n) * 5.0,
             "duration_s": np.full(n, 5.0),
             "embedding": pa.ListArray.from_arrays(np.arange(n + 1, dtype=np.int32) * 3 * size, pa.array(numbers)),
-            "embedding_model": np.full(n, ConseSimilarity.name),
+            "embedding_model": np.full(n, model),
             "caption_short": [f"A {SUBJECTS[a]} near a {PLACES[b]}." for a, b in zip(subject, place, strict=True)],
         }
         schema = pa.schema([CLIPS.field(name) for name in columns], CLIPS.metadata)

@@ -19,7 +19,7 @@ from curation.source import KEY_SHORT_SIDE_PX
 from curation.weights.registry import choose, load
 from tests.benchmarks.harness import find_listed, new_parser, read_list, timed
 
-MODELS = ("conse", "clip_vit_b32_openai")
+MODELS = ("clip_vit_b32_openai",)
 
 
 def frames(path: Path, times_s: list[float]) -> list[np.ndarray]:

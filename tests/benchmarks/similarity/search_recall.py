@@ -28,7 +28,7 @@ from curation.decisions._released import ScoreTable
 from curation.decisions.clip_set import ClipSet
 from curation.scorers.concepts.calibration import Phrases
 from curation.scorers.concepts.classifier import Classifier, Description, fit
-from curation.weights.registry import Choice, choose, load, load_texts, name_of
+from curation.weights.registry import Choice, choose, load, name_of
 from pipelines.search import embedding_file, index, vectors
 from pipelines.search.vectors import Vectors, Wanted
 from tests.benchmarks.harness import new_parser
@@ -139,7 +139,7 @@ def main() -> None:
     with (arguments.folder / "MSRVTT_JSFUSION_test.csv").open() as file:
         sentences = [row["sentence"] for row in csv.DictReader(file)][SENTENCES[arguments.part]]
     model = name_of(choice)
-    phrases = Phrases(model, load_texts(choice).embed_texts)
+    phrases = Phrases(model, load(choice).embed_texts)
     queries = [fit(model, phrases.direction, Description(sentence)) for sentence in sentences]
     measure(np.repeat(frames[:, None], 3, axis=1), model, queries)
     measure(frames[in_threes(keys)], model, queries)

@@ -110,7 +110,7 @@ class Writer:
 
 
 def merged(at: Path) -> Stage:
-    merger = play("caption_merge", "smollm2_135m", tiny_language_model.folder(at / "llm"))
+    merger = play("caption_merge", "smollm2_135m_bf16", tiny_language_model.folder(at / "llm"))
     return CaptionStage(spatial=Writer("w1 w2 w3 w4"), temporal=Writer("w9 w8 w7"), merge=merger)
 
 
@@ -137,18 +137,15 @@ STAGES: dict[str, Callable[[Path], Stage]] = {
     "curation.scorers.text.text_area:CraftTextArea": craft,
     "curation.scorers.text.text_area:PPOCRTextArea": lambda at: TextStage(play("text", "ppocr")),
     "curation.scorers.text.fast_text:FastTextArea": lambda at: TextStage(play("text", "fast")),
-    "curation.scorers.learned_flow.rife:RifeMotion": lambda at: FlowStage(play("flow", "rife")),
     "curation.scorers.learned_flow.raft:RaftMotion": raft,
     "curation.scorers.motion.dis_flow:DisMotion": lambda at: FlowStage(play("flow", "dis")),
     "curation.scorers.motion.farneback_torch:FarnebackTorchMotion": lambda at: FlowStage(
         play("flow", "farneback_torch")
     ),
-    "curation.scorers.embedding.conse:ConseSimilarity": lambda at: ImageStage(similarity=play("similarity", "conse")),
     "curation.scorers.embedding.clip_embeddings:ClipSimilarity": lambda at: ImageStage(similarity=clip(at)),
     "curation.scorers.embedding.siglip:Siglip": lambda at: ImageStage(
         similarity=play("similarity", "siglip2_b16", tiny_siglip.folder(at))
     ),
-    "curation.scorers.niqe.measure:NiqeQuality": lambda at: ImageStage(aesthetic=play("aesthetic", "niqe")),
     "curation.scorers.niqe.measure:LiveNiqe": lambda at: ImageStage(aesthetic=play("quality", "niqe")),
     "curation.scorers.aesthetic.heads:LaionAesthetic": aesthetic,
     "curation.scorers.nsfw:OpenNsfw": lambda at: ImageStage(nsfw=play("nsfw", "open_nsfw")),
@@ -238,8 +235,6 @@ def test_every_model_of_the_registry_is_here() -> None:
     with_long(
         STAGES,
         "curation.scorers.text.text_area:CraftTextArea",
-        "curation.scorers.learned_flow.rife:RifeMotion",
-        "curation.scorers.embedding.conse:ConseSimilarity",
         "curation.scorers.captions.local:LocalCaptioner",
     ),
 )
@@ -265,7 +260,6 @@ def test_what_a_model_cannot_take_is_an_error_and_never_a_number(
     "loads",
     with_long(
         [name for name, each in EVERY.items() if each.gpu and each.role != "aesthetic"],
-        "curation.scorers.learned_flow.rife:RifeMotion",
         "curation.scorers.captions.local:LocalCaptioner",
     ),
 )

@@ -19,7 +19,7 @@ def pan(seed):
 
 
 def signed(frames):
-    return signature(frames, np.arange(len(frames) + 1) / RATE_FPS)
+    return signature(frames, np.arange(len(frames) + 1) / RATE_FPS, np.stack([frames] * 3, axis=-1))
 
 
 @pytest.mark.parametrize("seed", range(4))

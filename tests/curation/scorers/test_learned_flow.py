@@ -1,4 +1,4 @@
-"""Learned flow: RIFE with its real weights on known moves; RAFT's numbers equal torchvision's on the same weights."""
+"""Learned flow: batches of clips with known moves; RAFT's numbers equal torchvision's on the same weights."""
 
 from pathlib import Path
 
@@ -10,8 +10,8 @@ import torch.nn.functional as F
 
 from curation.errors import CannotScore
 from curation.scorers.learned_flow.raft import RaftMotion
-from curation.scorers.learned_flow.rife import RifeMotion
 from curation.scorers.motion.coarse_flow import CoarseMotion, MotionScore
+from curation.scorers.motion.farneback_torch import FarnebackTorchMotion
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from tests.curation.scorers.camera_moves import camera_move, shifts, times
@@ -24,63 +24,47 @@ def still() -> np.ndarray:
 
 
 @pytest.fixture(scope="module")
-def rife() -> RifeMotion:
+def flow() -> FarnebackTorchMotion:
     torch.set_num_threads(1)
-    return RifeMotion(batch=4)
+    return FarnebackTorchMotion(device="cpu", batch=4)
 
 
-def test_rife_measures_a_pan_in_the_same_unit_as_farneback(rife: RifeMotion, still: np.ndarray) -> None:
+def test_a_batched_flow_measures_a_pan_in_the_same_unit_as_farneback(
+    flow: FarnebackTorchMotion, still: np.ndarray
+) -> None:
     frames = camera_move(still, shifts([(5 * i, 0) for i in range(4)]))
     expected = 5 * 16 / frames.shape[1]
-    score = rife.score(frames, times(4))
+    score = flow.score(frames, times(4))
     assert score.score == pytest.approx(expected, rel=0.15)
     assert score.mean_dx == pytest.approx(expected, rel=0.15)
     assert score.camera == CoarseMotion().score(frames, times(4)).camera == "horizontal"
 
 
-def test_rife_orders_still_slow_and_fast(rife: RifeMotion, still: np.ndarray) -> None:
+def test_it_orders_still_slow_and_fast(flow: FarnebackTorchMotion, still: np.ndarray) -> None:
     clips = [(camera_move(still, shifts([(speed * i, 0) for i in range(3)])), times(3)) for speed in (0, 2, 8, 30)]
-    scores = [result.score for result in rife.score_many(clips) if isinstance(result, MotionScore)]
+    scores = [result.score for result in flow.score_many(clips) if isinstance(result, MotionScore)]
     assert len(scores) == 4
     assert scores == sorted(scores)
     assert scores[0] < 0.1
 
 
-def test_clips_of_a_batch_do_not_touch_each_other(rife: RifeMotion, still: np.ndarray) -> None:
+def test_clips_of_a_batch_do_not_touch_each_other(flow: FarnebackTorchMotion, still: np.ndarray) -> None:
     pan = (camera_move(still, shifts([(6 * i, 0) for i in range(4)])), times(4))
     bad = (np.zeros((1, 90, 160, 3), np.uint8), times(1))
     small = (np.zeros((3, 16, 16, 3), np.uint8), times(3))
     tall = (np.ascontiguousarray(np.swapaxes(pan[0], 1, 2)), times(4))
-    together = rife.score_many([bad, pan, small, tall])
+    together = flow.score_many([bad, pan, small, tall])
     assert isinstance(together[0], CannotScore)
     assert together[0].reason == "too_short"
     assert isinstance(together[2], CannotScore)
     assert together[2].reason == "too_small"
-    alone = rife.score(*pan)
+    alone = flow.score(*pan)
     assert isinstance(together[1], MotionScore)
     assert together[1].score == pytest.approx(alone.score, rel=1e-3)
     assert isinstance(together[3], MotionScore)
     assert together[3].camera == "vertical"
     with pytest.raises(CannotScore):
-        rife.score(*bad)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("tall", [False, True])
-def test_int8_scores_can_be_mixed_with_float32_ones(rife: RifeMotion, still: np.ndarray, tall: bool) -> None:
-    pans = [camera_move(still, shifts([(0, 0), (speed, 0)])) for speed in (0, 1, 5, 30)]
-    clips = [(np.ascontiguousarray(np.swapaxes(pan, 1, 2)) if tall else pan, times(2)) for pan in pans]
-    clips.append((np.zeros((2, 40, 50, 3), np.uint8), times(2)))  # black: no peak to scale by
-    int8 = RifeMotion(int8=True)
-    scores = int8.magnitudes(clips)
-    assert scores == pytest.approx([rife.score(*clip).score for clip in clips], rel=0.06, abs=0.01)
-    assert scores[2] == pytest.approx(int8.score(*clips[2]).score, rel=1e-6)
-
-
-def test_rife_refuses_another_file(tmp_path: Path) -> None:
-    torch.save({"module.block0.conv0.0.0.weight": torch.zeros(1)}, tmp_path / "flownet.pkl")
-    with pytest.raises(WeightsUnavailable, match=r"flownet\.pkl does not hold RIFE 4\.0's flow weights"):
-        RifeMotion(weights=[tmp_path / "flownet.pkl"])
+        flow.score(*bad)
 
 
 @pytest.fixture(scope="module")

@@ -13,9 +13,9 @@ from curation._released.stages import run
 from curation.dataset.schema import CLIPS
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.captions.coca import CocaCaptioner
-from curation.scorers.embedding.conse import ConseSimilarity
-from curation.scorers.learned_flow.rife import RifeMotion
-from curation.scorers.niqe.measure import NiqeQuality
+from curation.scorers.embedding.clip_embeddings import ClipSimilarity
+from curation.scorers.motion.dis_flow import DisMotion
+from curation.scorers.niqe.measure import LiveNiqe
 from curation.scorers.nsfw import OpenNsfw
 from curation.scorers.text.watermark import watermark_columns
 from curation.scoring.finished_clip import FinishedClip
@@ -67,7 +67,7 @@ def test_sampling_a_clip_gives_times_and_size(shot_bytes: bytes) -> None:
 
 
 def test_flow_stage_scores_good_clips_and_says_why_not_the_others(clips: list[FinishedClip]) -> None:
-    run(FlowStage(RifeMotion()), clips)
+    run(FlowStage(DisMotion()), clips)
     good, undecodable, one_frame, tiny, gated = (each.row for each in clips)
     assert good["motion_flow"] > 0.05
     assert "motion_flow_error" not in good
@@ -86,7 +86,7 @@ def test_flow_stage_takes_the_small_frames_that_travel_where_they_are_large_enou
     travelling.data = b"not a film"
     travelling.small = sample_clip(shot_bytes, 2.0, 128)
     smaller.small = sample_clip(shot_bytes, 2.0, 64)
-    run(FlowStage(RifeMotion()), [decoded, travelling, smaller])
+    run(FlowStage(DisMotion()), [decoded, travelling, smaller])
     assert travelling.row["motion_flow"] == pytest.approx(decoded.row["motion_flow"])
     assert smaller.row["motion_flow"] == pytest.approx(decoded.row["motion_flow"])
 
@@ -103,11 +103,11 @@ def test_flaws_are_columns_with_a_value_or_a_reason(shot: np.ndarray) -> None:
 
 
 def test_image_stage_scores_good_clips_and_says_why_not_the_others(
-    clips: list[FinishedClip], conse: ConseSimilarity
+    clips: list[FinishedClip], similarity: ClipSimilarity
 ) -> None:
-    run(ImageStage(similarity=conse, aesthetic=NiqeQuality(), nsfw=OpenNsfw()), clips)
+    run(ImageStage(similarity=similarity, aesthetic=LiveNiqe(), nsfw=OpenNsfw()), clips)
     good, undecodable, _, tiny, gated = (each.row for each in clips)
-    assert len(good["embedding"]) == 3 * 384
+    assert len(good["embedding"]) == 3 * 512
     assert len(good["nsfw"]) == len(good["niqe"]) == 3
     assert undecodable["nsfw_error"] == undecodable["niqe_error"] == undecodable["embedding_error"] == "no_frames"
     assert tiny["nsfw_error"] == tiny["embedding_error"] == "too_small"
@@ -157,16 +157,21 @@ class Scripted:
         return ["a person walks past bicycles" if len(c) > 1 else CannotScore("too_short", "") for c in clips]
 
 
-def test_caption_stage_captions_and_compares(clips: list[FinishedClip], conse: ConseSimilarity, tmp_path: Path) -> None:
+def test_caption_stage_captions_and_compares(
+    clips: list[FinishedClip], similarity: ClipSimilarity, tmp_path: Path
+) -> None:
     coca = CocaCaptioner(weights=[tiny_open_clip.folder(tmp_path / "coca", tiny_open_clip.COCA)], max_tokens=7)
     run(CaptionStage(spatial=coca, temporal=Scripted()), clips)
-    run(ImageStage(similarity=conse, captions=["spatial", "temporal"]), clips)
+    run(ImageStage(similarity=similarity, captions=["spatial", "temporal"]), clips)
     good, undecodable, one_frame, tiny, gated = (each.row for each in clips)
     for row in (good, undecodable, one_frame, tiny):
         assert_one_of_value_and_error(row, "caption_spatial")
         assert_one_of_value_and_error(row, "caption_temporal")
     assert good["caption_temporal"] == "a person walks past bicycles"
-    expected = conse.embed_images(clips[0].frames).astype(np.float16) @ conse.embed_texts([good["caption_temporal"]])[0]
+    expected = (
+        similarity.embed_images(clips[0].frames).astype(np.float16)
+        @ similarity.embed_texts([good["caption_temporal"]])[0]
+    )
     assert good["similarity_temporal"] == pytest.approx(expected, abs=1e-6)
     assert good["similarity"] == good["similarity_spatial" if "caption_spatial" in good else "similarity_temporal"]
     assert undecodable["similarity_temporal_error"] == undecodable["similarity_error"] == "no_caption"
@@ -174,9 +179,9 @@ def test_caption_stage_captions_and_compares(clips: list[FinishedClip], conse: C
     assert "caption_spatial_model" not in gated
 
 
-def test_the_columns_can_be_stored(clips: list[FinishedClip], conse: ConseSimilarity) -> None:
+def test_the_columns_can_be_stored(clips: list[FinishedClip], similarity: ClipSimilarity) -> None:
     run(CaptionStage(temporal=Scripted()), clips)
-    run(ImageStage(similarity=conse, nsfw=OpenNsfw(), captions=["temporal"]), clips)
+    run(ImageStage(similarity=similarity, nsfw=OpenNsfw(), captions=["temporal"]), clips)
     table = pa.Table.from_pylist([each.row for each in clips], schema=CLIPS)
     assert table["embedding"][0].as_py() == clips[0].row["embedding"]
     for each in clips:

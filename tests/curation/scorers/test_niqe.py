@@ -5,7 +5,7 @@ import numpy as np
 import pytest
 
 from curation.errors import CannotScore
-from curation.scorers.niqe.measure import LiveNiqe, NiqeQuality
+from curation.scorers.niqe.measure import LiveNiqe
 from tests.media import film_frames
 
 pytestmark = pytest.mark.quick
@@ -32,11 +32,6 @@ def test_a_degraded_frame_scores_higher(video: str, how: str) -> None:
     for frame in film_frames(video, 2, step=60):
         original, degraded = LiveNiqe().score([frame, worse(frame)[how]])
         assert degraded > original + 0.5
-
-
-def test_the_former_model_keeps_its_values(frame: np.ndarray) -> None:
-    """scikit-video's own NIQE, run on this frame outside the tests, gives 11.534 (its code needs an older numpy)."""
-    assert NiqeQuality().score([frame])[0] == pytest.approx(11.534, rel=0.005)
 
 
 def test_small_and_flat_frames_are_errors(frame: np.ndarray) -> None:

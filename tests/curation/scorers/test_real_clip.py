@@ -6,7 +6,7 @@ import pytest
 
 from curation.scorers.duplicates.groups import clip_vectors, near_duplicates, threshold_of
 from curation.scorers.embedding.clip_embeddings import ClipSimilarity, caption_similarity
-from curation.weights.registry import choose, load, load_texts, name_of
+from curation.weights.registry import choose, load, name_of
 from tests.media import film_frames
 
 CHOICE = choose("off", {"similarity": {"implementation": "clip_vit_b32_openai"}})["similarity"]
@@ -58,17 +58,3 @@ def test_int8_embeddings_can_be_mixed_with_float32_ones_and_do_not_depend_on_the
     found = clip.embed_images(frames)
     assert (found * load(CHOICE, int8=False).embed_images(frames)).sum(1).min() > 0.996
     assert np.abs(clip.embed_images(frames[3:4]) - found[3]).max() < 1e-5
-
-
-@pytest.mark.long
-def test_the_text_tower_alone_embeds_as_the_whole_does(clip: ClipSimilarity) -> None:
-    texts = [
-        "A dog runs on a beach.",
-        "Straße, ünïcode, 漢字",
-        "it's “quoted” &amp; DON'T  stop",
-        "very long " * 99,
-        "",
-    ]
-    alone = load_texts(CHOICE)
-    assert not isinstance(alone, ClipSimilarity)
-    assert np.abs(alone.embed_texts(texts) - clip.embed_texts(texts)).max() < 1e-5

@@ -8,7 +8,7 @@ from safetensors.torch import load_file, save_file
 from curation.scorers.duplicates.groups import threshold_of
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
-from curation.weights.registry import choose, load, load_texts, name_of
+from curation.weights.registry import choose, load, name_of
 from tests.curation import tiny_siglip
 from tests.large_models import pull
 from tests.media import film_frames
@@ -39,13 +39,6 @@ def test_it_sees_the_edges_of_a_wide_frame_and_ignores_case(weights):
     assert threshold_of(model.name) == 0.93
 
 
-def test_the_text_tower_alone_gives_the_vectors_of_the_whole_model(weights):
-    choice, texts = siglip(weights=str(weights)), ["A dog", "a cat " * 20]
-    alone = load_texts(choice)
-    assert not hasattr(alone, "embed_images")
-    assert np.allclose(alone.embed_texts(texts), load(choice).embed_texts(texts), atol=1e-5)
-
-
 def test_weights_that_lack_a_layer_are_refused(weights):
     tensors = load_file(weights / "model.safetensors")
     save_file({name: each for name, each in tensors.items() if "head" not in name}, weights / "model.safetensors")
@@ -65,7 +58,6 @@ def test_the_published_model_agrees_with_transformers_and_tells_shots_apart():
     images = model.embed_images(frames)
     texts = model.embed_texts(["a cartoon rabbit on a meadow", "a young man with a bow tie"])
     assert (texts @ images.T).argmax(axis=1).tolist() == [0, 1]
-    assert np.allclose(load_texts(choice).embed_texts(["a young man with a bow tie"]), texts[1], atol=1e-5)
     assert model.name == name_of(choice) == "siglip2_b16@75de2d55ec2d"
     pixels = SiglipImageProcessor(resample=2)(frames, return_tensors="pt")["pixel_values"]
     with torch.inference_mode():

@@ -1,4 +1,4 @@
-"""Similarity and aesthetics: CLIP's numbers equal open_clip's, heads in both published formats, ConSE's two models."""
+"""Similarity and aesthetics: CLIP's numbers equal open_clip's, heads in both published formats."""
 
 import sys
 import zipfile
@@ -11,12 +11,9 @@ from PIL import Image
 
 from curation.errors import CannotScore
 from curation.scorers.aesthetic.heads import LaionAesthetic
-from curation.scorers.embedding import class_vectors
 from curation.scorers.embedding.clip_embeddings import ClipSimilarity, preprocess
-from curation.scorers.embedding.conse import ConseSimilarity
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
-from curation.weights.registry import choose, load_texts
 from tests.curation import tiny_open_clip
 from tests.media import film_frames
 
@@ -148,51 +145,6 @@ def test_a_stamp_is_refused_and_a_strip_is_taken(published: Path) -> None:
         clip.embed_images([np.zeros((16, 16, 3), np.uint8)])
     assert caught.value.reason == "too_small"
     assert np.isfinite(clip.embed_images([np.zeros((64, 256, 3), np.uint8)])).all()
-
-
-def test_conse_class_probabilities_are_those_of_a_trained_classifier(conse: ConseSimilarity) -> None:
-    """The man in the car wears a suit and a tie; wrong normalisation or key order would not know."""
-    from curation.scorers.embedding.class_vectors import imagenet_names
-
-    names = imagenet_names()
-    probabilities = conse.class_probabilities([film_frames("carphone_pristine.mp4", 1)[0]])[0]
-    assert probabilities.sum() == pytest.approx(1, abs=1e-4)
-    assert {names[k] for k in np.argsort(-probabilities)[:2]} == {"Windsor tie", "suit"}
-
-
-def test_conse_text_vectors_order_sentences(conse: ConseSimilarity) -> None:
-    vectors = conse.embed_texts(
-        ["a dog runs on the beach", "a puppy is running along the sea shore", "tax law of 1998"]
-    )
-    assert vectors.shape == (3, 384)
-    assert vectors[0] @ vectors[1] > 0.6 > 0.3 > vectors[0] @ vectors[2]
-    assert conse.embed_texts([]).shape == (0, 384)
-
-
-def test_the_vectors_that_are_kept_are_those_of_the_class_names(conse: ConseSimilarity, tmp_path: Path) -> None:
-    sentences = class_vectors.class_sentences()
-    kept = class_vectors.kept(conse.text_weights, sentences)
-    assert kept is not None, "timm has other names: run python -m curation.scorers.embedding.class_vectors"
-    assert np.abs(kept[::50] - conse.embed_texts(sentences[::50])).max() < 1e-5
-    assert class_vectors.kept(conse.text_weights, sentences[::-1]) is None
-    (tmp_path / "model.safetensors").write_bytes(b"of another model")
-    assert class_vectors.kept(tmp_path / "model.safetensors", sentences) is None
-
-
-def test_the_text_tower_alone_embeds_as_the_whole_does(conse: ConseSimilarity) -> None:
-    texts = ["A dog runs on a beach.", "Straße, ünïcode, 漢字", "very long " * 300, ""]
-    alone = load_texts(choose("off", {"similarity": {"implementation": "conse"}})["similarity"])
-    assert np.abs(alone.embed_texts(texts) - conse.embed_texts(texts)).max() < 1e-5
-    with pytest.raises(WeightsUnavailable, match="does not hold all-MiniLM-L6-v2"):
-        conse.text_tower([Path(), Path("/nowhere/model.safetensors")])
-
-
-def test_conse_is_not_called_clip(conse: ConseSimilarity) -> None:
-    assert "clip" not in conse.name
-    assert "efficientnet" in conse.name
-    assert "minilm" in conse.name
-    with pytest.raises(CannotScore):
-        conse.embed_images([np.zeros((16, 16, 3), np.uint8)])
 
 
 def linear_head(path: Path, dimension: int) -> torch.nn.Linear:

@@ -1,7 +1,5 @@
 """Dense small text counts in the text area, in whichever frame of a clip it shows."""
 
-from pathlib import Path
-
 import cv2
 import numpy as np
 import pytest
@@ -10,12 +8,8 @@ from curation.scorers.text._small_print import has_small_print
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea, union_ratio
 from curation.scorers.text.text_look import TextLook
-from curation.weights.registry import load, name_of
-from pipelines.spec import parse_spec
-from pipelines.spec.former_models import with_former_models
 from tests.media import film_frames
 from tests.media.pages import STYLES, page
-from tests.synthetic import make_dataset
 
 
 def small(kind: str, letters: float = 0.02) -> tuple[np.ndarray, float]:
@@ -37,13 +31,12 @@ def test_no_first_look_skips_a_page_at_the_start_of_a_clip(letters: float) -> No
     assert TextLook().views(frames)[0] is not None
 
 
-@pytest.mark.parametrize(("reread", "boxes"), [(False, 1), (True, 0)])
-def test_a_large_box_that_is_read_by_chance_is_not_confirmed(monkeypatch, reread: bool, boxes: int) -> None:
+def test_a_large_box_that_is_read_by_chance_is_not_confirmed(monkeypatch) -> None:
     person = np.array([[100, 60], [400, 60], [400, 200], [100, 200]], np.float32)
     characters = iter([2, 0, 0])
     monkeypatch.setattr(PPOCRTextArea, "boxes", lambda *_: [person])
     monkeypatch.setattr(FastTextArea, "_characters", lambda *_: next(characters))
-    assert len(FastTextArea(reread=reread).boxes(np.zeros((288, 512, 3), np.uint8))) == boxes
+    assert FastTextArea().boxes(np.zeros((288, 512, 3), np.uint8)) == []
 
 
 def test_large_letters_are_confirmed() -> None:
@@ -60,23 +53,3 @@ def test_faint_text_does_not_look_like_a_blank_frame() -> None:
 @pytest.mark.parametrize("name", ["bigbuckbunny.mp4", "bikes.mp4"])
 def test_foliage_and_streets_get_no_second_look(name: str) -> None:
     assert not any(map(has_small_print, film_frames(name, 3, step=20)))
-
-
-@pytest.mark.parametrize(
-    ("stored", "asked", "used"),
-    [
-        ("", "auto", ""),
-        ("", "fast", ""),
-        ("", "fast_v2", "@2"),
-        ("@2", "fast", "@2"),
-        ("@2", "fast_v3", "@3"),
-        ("@3", "fast", "@3"),
-    ],
-)
-def test_a_dataset_keeps_its_version_of_the_detector(tmp_path: Path, stored: str, asked: str, used: str) -> None:
-    name = "pp_ocr_v6_small_fast"
-    made = make_dataset(tmp_path, clips=2, change=lambda _, row: row.update(text_area_model=name + stored), media=False)
-    (made / "job.yaml").unlink()
-    spec = parse_spec({"input": {"uris": ["a.mp4"]}, "output": str(made), "scores": {"text": asked}}, "test")
-    choice = with_former_models(spec).choices()["text"]
-    assert name_of(choice) == load(choice).name == name + used

@@ -14,7 +14,8 @@ from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.scorer import Bars, Overlays
 from curation.scorers.text.fast_text import FastTextArea
 from curation.source import SourceSettings, SourceStage
-from curation.weights.versions import full_version, have_one_scale
+from curation.weights.retired import mixed_version
+from curation.weights.versions import full_version
 from tests.curation.scorers.test_overlays import FRAME, _search, write
 from tests.curation.scorers.test_quality import SHOTS, luma, warped
 from tests.media.packaged import film
@@ -152,6 +153,6 @@ def test_the_crops_that_0_8_stored_are_not_outdated(scorer, stored):
     assert full_version(stored) == scorer.model(scorer.columns[0])
 
 
-@pytest.mark.parametrize(("former", "merges"), [("@2", True), ("", False)])
-def test_the_text_area_of_0_8_can_be_merged_with_a_new_one(former, merges):
-    assert have_one_scale([f"pp_ocr_v6_small_fast{former}", FastTextArea().name]) == merges
+@pytest.mark.parametrize("former", ["@2", ""])
+def test_the_text_area_of_an_earlier_version_can_stand_beside_a_new_one(former):
+    assert mixed_version([f"pp_ocr_v6_small_fast{former}", FastTextArea().name]).renewal == "scores.text=fast_v3"

@@ -116,14 +116,14 @@ def test_transnetv2_loads_from_the_authors_layout(cache: Path, monkeypatch: pyte
         (True, None, "dis"),
         (False, None, "dis"),
         (True, "dis", "dis"),
-        (True, "rife_4_0", "rife"),
+        (True, "rife_4_0", None),
         (False, "raft_small_400@01064c6d", "raft_small_400"),
-        (False, "rife_4_0", "rife"),
+        (False, "rife_4_0", None),
         (True, "raft_small_400@01064c6d", "raft_small_400"),
     ],
 )
 def test_a_dataset_keeps_its_model_whatever_is_installed(
-    installed: bool, stored: str | None, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    installed: bool, stored: str | None, expected: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("curation.weights.registry.is_present", lambda _: installed)
     (tmp_path / "clips").mkdir()

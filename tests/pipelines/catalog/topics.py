@@ -26,6 +26,6 @@ def topic_dataset(root: Path) -> Path:
 
 def topic_job(root: Path) -> Path:
     """The same with a job that embeds, as concepts need."""
-    spec = job("/videos", topic_dataset(root), models={"roles": {"similarity": "conse"}})
+    spec = job("/videos", topic_dataset(root), models={"roles": {"similarity": "clip_vit_b32_openai"}})
     (root / "job.yaml").write_text(spec.as_yaml())
     return root

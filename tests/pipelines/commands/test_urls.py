@@ -136,7 +136,7 @@ def test_commands_work_on_an_object_store(bucket: str, tmp_path: Path) -> None:
     clipmill(f"plan {spec} --measured {out} --hours 10")
     assert "nothing found" in clipmill(f"find {out} bicycle --captions")
     with in_process():
-        clipmill(f"score {out} --set models.roles.similarity=conse")
+        clipmill(f"score {out} --set models.roles.similarity=clip_vit_b32_openai")
         assert "of 3 scored clips" in clipmill(f"concept {out} taxi --text taxi")
     assert "again" in Registry([out]).get("out").decisions()  # the dashboard's view
 

@@ -45,7 +45,7 @@ def test_short_shots_become_clips_and_the_other_clip_keeps_its_edit(laptop: Page
 @pytest.mark.long
 def test_a_concept_computes_the_embeddings_that_it_lacks(laptop: Page, address: str, out: Path) -> None:
     spec = yaml.safe_load((out / "job.yaml").read_text())
-    spec["models"]["roles"]["similarity"] = {"implementation": "conse"}  # which `make models` fetches
+    spec["models"]["roles"]["similarity"] = {"implementation": "clip_vit_b32_openai"}
     (out / "job.yaml").write_text(yaml.safe_dump(spec))
     (clip,) = clips = clipmill.open(out)
     clips.set_captions({clip.clip_id: "a rabbit"})

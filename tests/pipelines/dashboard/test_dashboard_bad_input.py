@@ -71,10 +71,10 @@ def sent(server: str, path: str) -> str:
 
 def test_a_score_in_two_versions_is_named_above_the_filters(server: str) -> None:
     page = sent(server, "/d/mixed")
-    assert "motion.coarse has version 1 in 1 of 2 clips" in page
+    assert "motion.coarse has an earlier version in 1 of 2 clips" in page
     assert "/d/mixed/browse?offer=unify" in page
     assert "--set scores.versions.motion_coarse=2" in sent(server, "/d/mixed/browse/scoring/command?action=unify")
-    assert "has version 1" not in sent(server, "/d/films")
+    assert "has an earlier version" not in sent(server, "/d/films")
 
 
 def test_a_column_that_is_all_errors_and_a_single_clip_have_pages(page: Page, server: str) -> None:

@@ -225,7 +225,9 @@ def test_an_output_on_the_heads_own_disk_gets_every_clip(rig, local):
 
 def test_a_node_without_weights_scores_nothing(rig):
     out, _ = rig.curate()
-    said = rig.clipmill("score", out, "--set", "models.roles.similarity=conse", "--set=resources.images.gpus=0")
+    said = rig.clipmill(
+        "score", out, "--set", "models.roles.similarity=clip_vit_b32_openai", "--set=resources.images.gpus=0"
+    )
     assert "bad is set aside for stage images, and tried again later: lacks weights" in said, said
     assert Dataset(out).clips()["embedding"].null_count == 0
 

@@ -61,7 +61,7 @@ def test_the_entry_points_of_releases_curate_a_source(way, tmp_path):
 def test_the_actors_of_releases_score_a_segment():
     from workers._released.model_actors import ImageActor, TextActor
 
-    choices = choose("off", {"text": {"implementation": "ppocr"}, "aesthetic": {"implementation": "niqe"}})
+    choices = choose("off", {"text": {"implementation": "ppocr"}, "aesthetic": {"implementation": "live_niqe"}})
     clip = FinishedClip({"duration_s": 1.0}, b"", b"", list(film_frames("bikes.mp4", 3)))
     block = message("segment", "x", {"source_id": "a", "index": 0}, pack(Segment("a", 0, [clip])))
     block = TextActor(choices.pop("text"), 4)(ImageActor(choices, [], True)(block))

@@ -126,7 +126,7 @@ def test_a_job_may_go_on_with_models_turned_off_but_not_with_others(tmp_path: Pa
             open_output(spec(output=out, **other))
     roles = {"caption_spatial": "off", "caption_temporal": "off"}
     with pytest.raises(Refused, match="another job"):
-        open_output(spec(output=out, models={"profile": "small", "roles": roles | {"similarity": "conse"}}))
+        open_output(spec(output=out, models={"profile": "small", "roles": roles | {"similarity": "siglip2_b16"}}))
     without_captions = spec(output=out, models={"profile": "small", "roles": roles})
     with pytest.raises(Refused, match=r"differs in clips\.max"):
         open_output(spec(output=out, models=without_captions.models, clips={"max": "5 s"}))
@@ -332,7 +332,7 @@ def test_a_role_without_weights_is_refused_with_the_file_and_the_command(
     assert "run: clipmill models pull --role flow --implementation raft_large" in said
     assert "models.caption_temporal: videoblip_opt_2_7b: kpyu/video-blip-opt-2.7b-ego4d@main" in said
     said = refused(curate(films, "-o", out, "--set", "models.roles.flow=/nowhere/raft.pth"))
-    assert "flow: profile off has no model for it; name an implementation: rife, raft_large" in said
+    assert "flow: profile off has no model for it; name an implementation: raft_large" in said
     there = "{flow: {implementation: raft_small, weights: /nowhere/raft.pth}}"
     said = refused(curate(films, "-o", out, "--set", f"models.roles={there}"))
     assert "models.flow: raft_small: /nowhere/raft.pth does not exist; correct models.roles.flow" in said

@@ -40,7 +40,7 @@ from tests.pipelines.job.kill_points import before_each_change
 
 OFF = {"scores": {"motion": "off", "text": "off"}}
 MOTION = {"scores": {"motion": "coarse", "text": "off"}}
-ON = MOTION | {"models": {"roles": {"similarity": "conse", "aesthetic": "niqe"}}}
+ON = MOTION | {"models": {"roles": {"similarity": "clip_vit_b32_openai", "aesthetic": "live_niqe"}}}
 
 
 def job(out: Path, **changes: Any) -> Spec:
@@ -279,7 +279,7 @@ def test_what_cannot_be_done_is_one_line(dataset: Dataset, here: InProcess, tmp_
 
 def test_curate_names_the_command_that_adds_what_a_dataset_lacks(dataset: Dataset, here: InProcess) -> None:
     root = dataset.storage.local()
-    roles = {"nsfw": "open_nsfw", "similarity": {"implementation": "conse", "batch": 4}}
+    roles = {"nsfw": "open_nsfw", "similarity": {"implementation": "clip_vit_b32_openai", "batch": 4}}
     spec = job(root, scores={"motion": "coarse", "text": "ppocr"}, models={"roles": roles})
     with pytest.raises(Refused) as refusal:
         curate(spec)

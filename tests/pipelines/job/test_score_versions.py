@@ -1,4 +1,4 @@
-"""Scores with two versions: what the second one corrects, and that a dataset keeps its own."""
+"""What the second versions of scores correct, and that a dataset with the paper's motion keeps it."""
 
 import shutil
 from pathlib import Path
@@ -12,7 +12,6 @@ import yaml
 from click.testing import CliRunner
 
 import clipmill
-from curation.weights.versions import REVISED, second_version
 from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.merging.merge import Options, merge
@@ -65,7 +64,7 @@ def root(tmp_path_factory):
     write_square(videos / "blurred.mp4", speed_px=2, change=lambda frame: cv2.GaussianBlur(frame[::-1], (0, 0), 3))
     with in_process():
         curate(job(videos, root / "new"))
-        curate(job(videos, root / "old", scores={"text": "off", "versions": dict.fromkeys(REVISED, 1)}))
+        curate(job(videos, root / "old", scores={"text": "off", "versions": {"motion_coarse": 1}}))
     stored = yaml.safe_load((root / "old/job.yaml").read_text())
     del stored["scores"]["versions"]
     (root / "old/job.yaml").write_text(yaml.safe_dump(stored))
@@ -80,32 +79,29 @@ def test_an_object_that_is_three_times_as_fast_scores_about_three_times_the_moti
 
 
 def test_another_color_or_background_is_no_copy_but_a_graded_clip_is(root):
-    assert copies(clips_of(root / "old")) == {"yellow", "graded", "green", "elsewhere"}
     assert copies(clips_of(root / "new")) == {"yellow", "graded"}
 
 
 def test_a_small_drawing_is_neither_blurry_nor_damaged(root):
-    old, new = clips_of(root / "old"), clips_of(root / "new")
-    assert new["yellow"]["sharpness"] > 1.2 * old["yellow"]["sharpness"]
+    new = clips_of(root / "new")
+    assert new["yellow"]["sharpness"] > 0.22
     assert new["blurred"]["sharpness"] < 0.22
-    assert max(row["block_damage"] for row in old.values()) > 0.85
     assert max(row["block_damage"] for row in new.values()) < 0.5
 
 
 @pytest.mark.long
-def test_a_dataset_keeps_its_versions_until_it_is_asked_for_others(root, tmp_path):
+def test_a_dataset_keeps_the_papers_motion_until_it_is_asked_for_the_other(root, tmp_path):
     out, before = shutil.copytree(root / "old", tmp_path / "out"), clips_of(root / "old")
     write_square(tmp_path / "added.mp4", speed_px=2, change=lambda frame: frame.swapaxes(0, 1).copy())
     with in_process():
         curate(job(tmp_path / "added.mp4", out), add=True)
         score(resolve(str(out), ()))
         kept = clips_of(out)
-        score(resolve(str(out), tuple(f"scores.versions.{column}=2" for column in REVISED)))
+        score(resolve(str(out), ("scores.versions.motion_coarse=2",)))
     renewed, new = clips_of(out), clips_of(root / "new")
-    for column in REVISED:
-        assert {row[f"{column}_model"] for row in kept.values()} == {REVISED[column]}
-        assert all(kept[name][column] == row[column] for name, row in before.items())
-        assert {row[f"{column}_model"] for row in renewed.values()} == {second_version(column)}
+    assert {row["motion_coarse_model"] for row in kept.values()} == {"farneback"}
+    assert all(kept[name]["motion_coarse"] == row["motion_coarse"] for name, row in before.items())
+    assert {row["motion_coarse_model"] for row in renewed.values()} == {"motion_coarse@2"}
     for column in ("motion_coarse", "flow_dx"):
         assert renewed["fast"][column] == pytest.approx(new["fast"][column], rel=0.05)
     assert copies(renewed) == copies(new)
@@ -122,28 +118,28 @@ def test_a_merge_of_both_versions_says_so_and_finds_the_copies_between_them(root
     assert {"fast", "mirrored"} <= copies(clips_of(tmp_path / "both"))
 
 
-@pytest.mark.filterwarnings("error:.*has version 1")
+@pytest.mark.filterwarnings("error:.*has an earlier version")
 def test_a_filter_on_a_score_in_both_versions_warns(root, tmp_path):
     out, rules = shutil.copytree(root / "old", tmp_path / "out"), {"motion.coarse": {"min": 0.1}}
     clipmill.open(out).decide(rules)
     part = next((out / "clips").glob("*.parquet"))
     clips = pq.read_table(part)
     at = clips.column_names.index("motion_coarse_model")
-    models = [second_version("motion_coarse"), *clips[at].to_pylist()[1:]]  # as an interrupted `score` leaves them
+    models = ["motion_coarse@2", *clips[at].to_pylist()[1:]]  # as an interrupted `score` leaves them
     pq.write_table(clips.set_column(at, clips.field(at), [models]), part)
     clipmill.open(out).decide({"sharpness": {"min": 0.1}})
-    with pytest.warns(UserWarning, match="motion.coarse has version 1 in 5 of 6 clips"):
+    with pytest.warns(UserWarning, match="motion.coarse has an earlier version in 5 of 6 clips"):
         clipmill.open(out).decide(rules)
     (tmp_path / "rules.yaml").write_text(yaml.safe_dump({"rules": rules}))
     result = CliRunner().invoke(decide_command, [str(out), "--rules", str(tmp_path / "rules.yaml")])
     assert "--set scores.versions.motion_coarse=2" in result.stderr
     with in_process():
         merged = merge([str(out)], str(tmp_path / "merged"), Options())
-    assert any("motion.coarse has version 1 in 5 of 6 clips" in line for line in merged.warnings)
+    assert any("motion.coarse has an earlier version in 5 of 6 clips" in line for line in merged.warnings)
 
 
 def test_the_profile_paper_measures_motion_as_the_paper_does():
-    assert job("in", "out", models={"profile": "paper"}).source_settings().first_versions == ["motion_coarse"]
+    assert job("in", "out", models={"profile": "paper"}).source_settings().paper_motion
 
 
 def test_an_unknown_version_is_refused():

@@ -158,7 +158,7 @@ def test_a_sidecars_caption_is_compared_with_the_frames(tmp_path: Path, video: P
     (tmp_path / "in").mkdir()
     shutil.copy(video, tmp_path / "in/a.mp4")
     (tmp_path / "in/a.txt").write_text("a man in a car")
-    roles = {"roles": {"similarity": "conse"}}
+    roles = {"roles": {"similarity": "clip_vit_b32_openai"}}
     spec = job(tmp_path / "in", tmp_path / "out", models=roles, clips={"min": "1 s", "max": "5 s"})
     assert [caption for *_, caption in run(spec)] == ["a man in a car"] * 3
     dataset = Dataset(spec.output)

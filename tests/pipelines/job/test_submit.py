@@ -198,10 +198,10 @@ def test_scores_are_a_command_of_their_own(installed: bool, monkeypatch: pytest.
     spec = Spec.model_validate({"input": {"uris": ["s3://films"]}, "output": "s3://out"})
     jobs, ray = RayJobs(), YoungCluster(0, "")
     jobs._connected = ray  # type: ignore[assignment]
-    jobs.submit(spec, installed=installed, scoring=Scoring(("models.roles={flow: rife}", "scores.text=$(x)"), "moving"))
+    jobs.submit(spec, installed=installed, scoring=Scoring(("models.roles={flow: dis}", "scores.text=$(x)"), "moving"))
     words = shlex.split(ray.submitted["entrypoint"])
     assert words[:6] == ["exec", "python", "-P", "-m", "pipelines.commands.main", "score"]
-    options = ["--set=models.roles={flow: rife}", "--set=scores.text=$(x)", "--decision=moving", "--address", "auto"]
+    options = ["--set=models.roles={flow: dis}", "--set=scores.text=$(x)", "--decision=moving", "--address", "auto"]
     assert words[6:] == ["s3://out", *options]
 
 

@@ -27,7 +27,7 @@ from tests.pipelines.job.kill_points import files, files_with
 from tests.pipelines.many_files import in_files, table_sizes
 
 SETTINGS = {"scores": {"motion": "off", "text": "off"}, "shards": {"write": False}}
-EMBEDDED = SETTINGS | {"models": {"roles": {"similarity": "conse"}}}
+EMBEDDED = SETTINGS | {"models": {"roles": {"similarity": "clip_vit_b32_openai"}}}
 SHOTS = {"first/rabbit": ("bunny", 60), "first/taxi": ("bikes.1", 30), "later/taxi2": ("bikes.1", 34)}
 
 
@@ -87,7 +87,8 @@ def test_words_give_a_column_that_rules_take_and_missing_embeddings_are_computed
     assert "the rules of cabs use cab" in run(out, "cab", "--delete", exit_code=2)
 
 
-def test_clips_and_images_are_examples_and_can_be_taken_back(out, here, tmp_path):
+def test_clips_and_images_are_examples_and_can_be_taken_back(out, here, tmp_path, monkeypatch):
+    monkeypatch.setattr(concept, "SEARCH_MODEL", "siglip2_b16")
     Image.fromarray(film_frames("bigbuckbunny.mp4", 2, step=10)[1]).save(image := tmp_path / "hero.png")
     taxi, decoded = by_video(out, "clip_id")["taxi"], len(here.stored)
     assert "is less accurate; to embed all clips" in run(out, "hero", "--yes", image, "--no", taxi)
@@ -229,7 +230,7 @@ def test_a_dataset_whose_job_was_interrupted_loses_no_clip_to_a_concept(out, vid
 
 
 def test_clips_that_are_embedded_later_get_a_value_also_after_an_interruption(videos, tmp_path, monkeypatch):
-    monkeypatch.setattr(concept, "SEARCH_MODEL", "conse")
+    monkeypatch.setattr(concept, "SEARCH_MODEL", "clip_vit_b32_openai")
     out = curate(job(videos / "first", tmp_path / "out", **SETTINGS)).storage.local()
     clips = clipmill.open(out)
     clips.decide({"duration_s": {"min": 2}}, "long")

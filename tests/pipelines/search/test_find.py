@@ -58,7 +58,7 @@ def root(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def finder(root: Path, monkeypatch: pytest.MonkeyPatch) -> Finder:
-    monkeypatch.setattr("pipelines.search.towers._load", lambda dataset, model, images: Towers())
+    monkeypatch.setattr("pipelines.search.towers._load", lambda dataset, model: Towers())
     return Finder(Dataset(root), open_scores(Dataset(root), only=()))
 
 

@@ -131,10 +131,10 @@ def test_the_form_makes_the_job_of_submit_for_each_preset_and_profile(
         page.locator("[name='decision.crop']").select_option("off")
         page.locator("[name='on_error']").select_option("drop")
         page.locator("[name='shards.write']").select_option("no")
-        page.locator("[name='scores.versions.sharpness']").select_option("1")
+        page.locator("[name='scores.versions.motion_coarse']").select_option("1")
         chosen = from_form("chosen")
         assert (chosen["decision"]["crop"], chosen["on_error"], chosen["shards"]["write"]) == ("off", "drop", False)
-        assert chosen["scores"]["versions"]["sharpness"] == 1
+        assert chosen["scores"]["versions"]["motion_coarse"] == 1
         page.close()
 
 

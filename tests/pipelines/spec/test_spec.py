@@ -71,15 +71,18 @@ def refusal(data: Any) -> str:
             {"models": {"profile": "papr"}},
             "models.profile: Input should be 'off', 'offline', 'small', 'large' or 'paper' (got 'papr')",
         ),
-        ({"models": {"roles": {"flwo": "rife"}}}, "models.roles: no role is called 'flwo'; known: text, flow"),
+        ({"models": {"roles": {"flwo": "dis"}}}, "models.roles: no role is called 'flwo'; known: text, flow"),
         (
             {"models": {"roles": {"flow": "raft"}}},
-            "models.roles: flow: no implementation is called 'raft'; known: rife, ",
+            "models.roles: flow: no implementation is called 'raft'; known: raft_large, ",
         ),
         ({"models": {"roles": {"flow": "/models/raft.pth"}}}, "flow: profile off has no model for it; name an impl"),
         ({"models": {"roles": {"flow": {"weight": "x"}}}}, "models.roles.flow.weight: unknown key"),
-        ({"models": {"roles": {"flow": {"implementation": "rife", "batch": 0}}}}, "models.roles.flow.batch: "),
-        ({"models": {"roles": {"aesthetic": {"implementation": "niqe", "batch": 2}}}}, "aesthetic: niqe has no batch"),
+        ({"models": {"roles": {"flow": {"implementation": "dis", "batch": 0}}}}, "models.roles.flow.batch: "),
+        (
+            {"models": {"roles": {"aesthetic": {"implementation": "live_niqe", "batch": 2}}}},
+            "aesthetic: live_niqe has no batch",
+        ),
         (
             {"resources": {"flow": {"actors": [3, 2]}}},
             "resources.flow.actors: the minimum is above the maximum (got [3, 2])",
@@ -153,13 +156,18 @@ def test_the_spec_has_few_keys() -> None:
 
 
 def test_roles_have_short_forms(tmp_path: Path) -> None:
-    roles = {"flow": str(tmp_path / "raft.pth"), "nsfw": False, "similarity": "conse", "caption_merge": "smollm2_135m"}
+    roles = {
+        "flow": str(tmp_path / "raft.pth"),
+        "nsfw": False,
+        "similarity": "siglip2_b16",
+        "caption_merge": "clip_select",
+    }
     spec = parse_spec(INPUT | {"models": {"profile": "paper", "roles": roles}}, "x")
     choices = spec.choices()
     assert "nsfw" not in choices
     assert choices["flow"].implementation.name == "raft_large"
     assert choices["flow"].weights == (LocalWeights(str(tmp_path / "raft.pth")),)
-    assert choices["similarity"].implementation.name == "conse"
+    assert choices["similarity"].implementation.name == "siglip2_b16"
     assert choices["text"].implementation.name == "craft"
     assert parse_spec(yaml.safe_load(spec.as_yaml()), "again") == spec
 

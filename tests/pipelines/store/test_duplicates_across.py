@@ -25,12 +25,14 @@ from pipelines.store.duplicates import near_duplicates_of
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process
 
-MODEL = "conse_test"
+MODEL = "clip_vit_b32_test"
 SOURCES = [f"{k:032x}" for k in range(4)]
 
 
 def job(**models: Any) -> Spec:
-    return parse_spec({"input": {"uris": ["x"]}, "models": {"roles": {"similarity": "conse"}} | models}, "test")
+    return parse_spec(
+        {"input": {"uris": ["x"]}, "models": {"roles": {"similarity": "clip_vit_b32_openai"}} | models}, "test"
+    )
 
 
 def clip(source: str, k: int) -> FinishedClip:

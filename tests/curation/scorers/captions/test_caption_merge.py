@@ -120,22 +120,14 @@ def test_a_folder_without_a_model_is_refused(tmp_path: Path) -> None:
         CaptionMerger(weights=[tmp_path])
 
 
-def test_a_model_in_one_file_is_called_after_it(tmp_path: Path) -> None:
-    merger = CaptionMerger(weights=[tiny_language_model.gguf_file(tmp_path / "Tiny.Q4_1.gguf")])
-    assert merger.name == "Tiny.Q4_1_prompt_v2"
-    (answer,) = merger.merge([("a dog runs", "the cat")])
-    assert isinstance(answer, MergedCaption)
-
-
 def test_a_weak_writer_may_add_nothing() -> None:
     added = "A man riding a bicycle down a street pedals past a van on a beach."
     assert check_merged(added, SPATIAL, TEMPORAL)[1] is None
     assert check_merged(added, SPATIAL, TEMPORAL, new_words=0.0)[1] == "new_facts"
 
 
-def test_smollm2_merges_captions_and_tells_one_from_scrambled_words(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_smollm2_merges_captions_and_tells_one_from_scrambled_words() -> None:
     torch.set_num_threads(1)
-    monkeypatch.setattr("curation.weights.registry.FORMERLY", {})  # an older environment has its package
     smollm2 = CaptionMerger(new_words=0.0)
     assert smollm2.name == "smollm2_135m_bf16@12fd25f77366_prompt_v2"
     good, scrambled = smollm2.surprise([SPATIAL, "street a down riding bicycle man a a"])
