@@ -56,4 +56,4 @@ It is also the order in which they run, except that in the source stage those th
 
 def built_in_scorers(*, paper_motion: bool) -> list[Scorer]:
     """Return `SCORERS`. `paper_motion`: measure `motion.coarse` by the paper's method."""
-    return [Motion(as_paper=paper_motion) if isinstance(each, Motion) else each for each in SCORERS]
+    return [each.as_paper() if paper_motion and isinstance(each, Motion) else each for each in SCORERS]

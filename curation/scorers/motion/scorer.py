@@ -1,7 +1,8 @@
 """How much moves in a clip, by Farneback flow over 0.5 s (the paper's appendix C), and how camera and subject move."""
 
+import copy
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Self
 
 import numpy as np
 import pyarrow as pa
@@ -32,8 +33,6 @@ _COLUMNS = {
 
 
 class Motion(BuiltIn):
-    """`as_paper`: take the flow between frames 0.5 s apart, instead of chaining it through the frames between."""
-
     stage = SOURCE
     frames = SMALL_FRAMES
     needs_luma = True
@@ -73,15 +72,20 @@ class Motion(BuiltIn):
         ),
     )
 
-    def __init__(self, *, as_paper: bool = False) -> None:
-        self._as_paper = as_paper
+    _is_papers = False
+
+    def as_paper(self) -> Self:
+        """Return a copy that takes the flow between frames 0.5 s apart, without chaining it through those between."""
+        papers = copy.copy(self)
+        papers._is_papers = True
+        return papers
 
     def model(self, column: Column) -> str:
         from curation.scorers.motion._camera_label import NAME, WEIGHTS
         from curation.scorers.motion.coarse_flow import CoarseMotion
 
         models = {"camera": with_hashes(NAME, WEIGHTS), "motion.subject": "camera_path"}
-        return models.get(column.name, CoarseMotion.name if self._as_paper else "motion_coarse@2")
+        return models.get(column.name, CoarseMotion.name if self._is_papers else "motion_coarse@2")
 
     def setup(self, context: Context) -> None:
         from curation.scorers.motion.coarse_flow import CoarseMotion
@@ -94,7 +98,7 @@ class Motion(BuiltIn):
     def _measure(self, clip: ClipInput) -> dict[str, float]:
         from curation.scorers.motion._chained_flow import chained_motion
 
-        return self._motion.measure(clip.frames, clip.times) if self._as_paper else chained_motion(clip)
+        return self._motion.measure(clip.frames, clip.times) if self._is_papers else chained_motion(clip)
 
 
 def _path_values(clip: ClipInput) -> dict[str, Any]:

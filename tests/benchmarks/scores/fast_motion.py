@@ -83,7 +83,7 @@ def main() -> None:
     shots = [Shot.random(random, SEEN[number % len(SEEN)]) for number in range(options.shots)]
     rendered = [rendered_clip(shot) for shot in shots]
     table = []
-    for version, scorer in enumerate((Motion(as_paper=True), Motion()), start=1):
+    for version, scorer in enumerate((Motion().as_paper(), Motion()), start=1):
         scorer.setup(Context())
         started = time.process_time()
         scores = np.array([row["motion_coarse"] for row in scorer.score(clips)])

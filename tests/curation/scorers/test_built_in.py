@@ -6,7 +6,7 @@ import pkgutil
 import pytest
 
 import curation.scorers
-from curation.scorers.built_in import SCORERS
+from curation.scorers.built_in import SCORERS, built_in_scorers
 from curation.scorers.damage.scorer import Damage
 from curation.scorers.duplicates.scorer import Signature
 from curation.scorers.flaws.playback import Playback
@@ -23,6 +23,12 @@ from curation.source import SourceSettings, SourceStage
 from tests.media import Shot, make_film
 
 pytestmark = pytest.mark.quick
+
+
+@pytest.mark.parametrize("paper_motion", [False, True])
+def test_either_motion_records_the_crop_that_it_saw(paper_motion):
+    assert columns_of(built_in_scorers(paper_motion=paper_motion)) == columns_of(SCORERS)
+    assert columns_of(SCORERS)["motion_coarse"] != columns_of([Motion()])["motion_coarse"]
 
 
 def test_the_list_has_every_scorer_by_stage_and_after_its_inputs():
