@@ -1,5 +1,1 @@
 """What is measured on a video, and how it is decided: plain Python and arrays, without Ray."""
-
-from curation import moved
-
-moved.install()

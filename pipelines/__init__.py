@@ -1,9 +1,6 @@
 """The work on many videos: a core, the features above it, and the front ends that put these together."""
 
-from curation import moved
 from pipelines import hooks
-
-moved.install()
 
 hooks.FUNCTIONS.update(
     {

@@ -63,18 +63,6 @@ def test_the_model_finds_the_clip_that_it_was_not_trained_on(run: Run, dataset: 
     assert max(clip.unusual for clip in clips) > max(clip.unusual for clip in clips.decision("default")) > 0
 
 
-def test_the_search_lists_only_the_clip_with_a_missed_cut(run: Run, tmp_path: Path) -> None:
-    videos = [media.small_bikes(), media.film("carphone_pristine.mp4")]
-    blind = {"detector": "paper", "thresholds": [255, 255, 255]}
-    with in_process():
-        clipmill.curate(videos, tmp_path / "out", cuts=blind, scores={"text": "off"})
-        spec = (tmp_path / "out/job.yaml").read_text()
-        printed = run("missed_cuts.py", tmp_path / "out")
-    assert (tmp_path / "out/job.yaml").read_text() == spec  # a later job could not import a script's scorer
-    assert f"{videos[0].name} at 0.0 s" in printed
-    assert "carphone_pristine.mp4 at" not in printed
-
-
 def test_the_job_is_submitted_and_awaited(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     videos = tmp_path / "videos"
     videos.mkdir()

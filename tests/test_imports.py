@@ -13,25 +13,22 @@ from pathlib import Path
 
 import pytest
 
-from curation.moved import MOVED
-
 pytestmark = pytest.mark.quick
 ROOT = Path(__file__).parents[1]
 CORE = "hooks errors catalog spec export report inputs store job"
 FEATURES = "choices search selection trainers changes ablation"
 FRONT_ENDS = "api dashboard service commands"
-COMPATIBILITY = "_released"
 """The layers of `pipelines`, from the bottom. So the core imports no feature."""
 FOLDERS = {
     "curation": (
-        "version moved mounts _cgroups machine own_packages ray_usage gpu plural url_secrets advice addresses "
+        "version mounts _cgroups machine own_packages ray_usage gpu plural url_secrets advice addresses "
         "errors data_files stored_records scratch weights fetch video cuts clips scoring scorers dataset decisions "
         "source stored_clip cluster runs"
     ),
     # The other actors come after these.
     "workers": "garbage block_value threads cpu_clock watchdog wire _blocks child node_check ledger tasks rendering "
     "_isolated _source_files scoring source writer process preload preload_text",
-    "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS} {COMPATIBILITY}",
+    "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS}",
     "model": (
         "errors permissions _device _autoencoder network conditioning diffusion data video_io tasks training families "
         "evaluation world api commands"
@@ -65,10 +62,10 @@ KNOWS = {
     "clipmill": {"curation", "pipelines", "model"},
 }
 """Packages that a package may import."""
-TABLES = {"curation.moved", "curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}
+TABLES = {"curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}
 TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models", "pipelines"}
 TABLES |= {"model.training.family"}
-"""Tables of old names, models, families, commands, checks and hooks. Their entries may be anywhere."""
+"""Tables of models, families, commands, checks and hooks. Their entries may be anywhere."""
 PROGRAMS = {"pipelines.commands.main", "model.commands.trial", "model.commands.for_service"}
 PROGRAMS |= {"model.commands.sample_pair"}
 """Modules that are named to be run with `python -m`, in a process of their own."""
@@ -115,10 +112,8 @@ def stated(tree: ast.AST) -> set[str]:
 
 
 def named(tree: ast.AST) -> set[str]:
-    """Modules that a string names, as `module` or `module:attribute`. Where a released name went is no import."""
-    forwards = [node for node in ast.walk(tree) if isinstance(node, ast.Call) and ast.unparse(node.func) == "former"]
-    ignored = {argument for call in forwards for argument in call.args}
-    strings = [node.value for node in ast.walk(tree) if isinstance(node, ast.Constant) and node not in ignored]
+    """Modules that a string names, as `module` or `module:attribute`."""
+    strings = [node.value for node in ast.walk(tree) if isinstance(node, ast.Constant)]
     found = {text.partition(":")[0] for text in strings if isinstance(text, str) and "." in text}
     return found & modules().keys()
 
@@ -172,7 +167,7 @@ def test_no_folder_imports_one_that_comes_after_it() -> None:
                 allowed = place.get(its_folder, len(order)) < place.get(folder, len(order))
             else:
                 allowed = True
-            if not allowed and folder != "_released":
+            if not allowed:
                 wrong.append(f"{name} imports {other}")
     assert not wrong, "\n".join(sorted(wrong))
 
@@ -223,12 +218,11 @@ def module_attributes(tree: ast.AST) -> set[str]:
 def test_nothing_outside_a_package_uses_its_private_modules_and_names() -> None:
     wrong = []
     for name, tree in syntax_trees().items():
-        if name == "curation.moved" or is_inside(name, "model"):
+        if is_inside(name, "model"):
             continue
         for used in stated(tree) | named(tree) | module_attributes(tree):
             package = owner(used)
-            both_released = "._released" in name and "._released" in used
-            if package and not is_inside(name, package) and not both_released:
+            if package and not is_inside(name, package):
                 wrong.append(f"{name} uses {used}")
     assert not wrong, "\n".join(sorted(wrong))
 
@@ -269,43 +263,11 @@ def test_nothing_reads_the_private_attribute_of_another_object() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_live_code_does_not_need_what_is_kept_for_released_names() -> None:
-    live = [name for name in modules() if "._released" not in name]
-    assert not [(name, other) for name in live for other in imported(name) if "._released" in other]
-
-
-def defined(tree: ast.Module) -> set[str]:
-    """The names that a module binds itself, and so does not get through `former`."""
-    found = set()
-    for node in ast.walk(tree):
-        if isinstance(node, ast.alias):
-            found.add(node.asname or node.name)
-        elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
-            found.add(node.id)
-        elif isinstance(node, ast.FunctionDef | ast.ClassDef):
-            found.add(node.name)
-    return found
-
-
-def test_the_source_uses_no_former_name() -> None:
-    """Such an import works, and reaches a module that the other tests here do not see."""
-    trees = syntax_trees()
-    forwarding = {name: defined(tree) for name, tree in trees.items() if "former" in defined(tree)}
-    wrong = []
-    for name, tree in trees.items():
-        for used in stated(tree) - modules().keys():
-            module, _, attribute = used.rpartition(".")
-            if used in MOVED or (module in forwarding and attribute not in forwarding[module]):
-                wrong.append(f"{name} imports {used}")
-    assert not wrong, "\n".join(sorted(wrong))
-
-
 @pytest.mark.parametrize(
     ("code", "found"),
     [
         ("import_module('curation.video.probe')", {"curation.video.probe"}),
         ("LOADER = 'curation.video.probe:probe'", {"curation.video.probe"}),
-        ("__getattr__ = former(__name__, 'curation.video.probe')", set()),
     ],
 )
 def test_imports_made_by_name_are_seen(code: str, found: set[str]) -> None:

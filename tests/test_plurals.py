@@ -45,7 +45,7 @@ def unguarded(text: str) -> Iterator[str]:
 def test_no_number_that_can_be_one_stands_before_a_plural() -> None:
     found = {}
     for path in (path for package in PACKAGES for path in (ROOT / package).rglob("*")):
-        if path.suffix in (".py", ".j2", ".js") and "_released" not in path.parts and "learning" not in path.parts:
+        if path.suffix in (".py", ".j2", ".js") and "learning" not in path.parts:
             name = str(path.relative_to(ROOT))
             if numbers := set(unguarded(path.read_text())):
                 found[name] = numbers

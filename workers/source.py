@@ -5,7 +5,6 @@ import os
 import threading
 import time
 from collections.abc import Generator, Iterator
-from contextlib import closing, contextmanager
 from dataclasses import asdict
 from typing import Any
 
@@ -21,10 +20,9 @@ from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.dataset.storage import Storage
 from curation.dataset.tracing import span
 from curation.errors import CannotDecode
-from curation.fetch.archives import Archives
 from curation.fetch.failures import RefusedByServer
 from curation.fetch.input_policy import Forbidden, enforce
-from curation.fetch.local_file import Fetched, fetched
+from curation.fetch.local_file import Fetched
 from curation.fetch.location import local_path
 from curation.fetch.opt_out import SKIP, OptOuts
 from curation.fetch.pace import Pace
@@ -41,11 +39,6 @@ OVERDUE = 75
 """Exit code of a process whose source took too long."""
 _LEDGER_S = 30.0
 _GRACE_S = 2.0  # for the timer, which waits while native code holds the interpreter lock; then the watchdog steps in
-
-
-def overdue_row(uri: str, limit_s: float) -> dict[str, Any]:
-    """The row of a source that took longer than it may."""
-    return failed_row(uri, "timeout", f"not done after {limit_s:g} s of work (resources.timeout)")
 
 
 class SourceActor:
@@ -183,16 +176,3 @@ class SourceActor:
 
             ray.get(self._ledger.note_overdue.remote(uri), timeout=_LEDGER_S)
         os._exit(OVERDUE)
-
-
-@contextmanager
-def local_copy(uri: str) -> Iterator[str]:
-    """A local path that holds the source: itself, or a copy on this node's disk while the block runs.
-
-    The path is Unicode, as what is said about it must be; one that is not has a link to it.
-
-    Raises:
-        CannotDecode: `missing`, `gone`, `private`, `unreadable` or `fetch_failed`.
-    """
-    with closing(Archives()) as archives, fetched(uri, {}, archives) as source:
-        yield source.path

@@ -73,6 +73,3 @@ class ClipFailure:
     span: ClipSpan
     reason: str
     message: str
-
-
-Clip = EncodedClip  # its released name

@@ -202,11 +202,6 @@ class Delivery:
         return self.format.codec == "h264" and (self.stored.codec != "h264" or self.stored.tone_mapping == "p3")
 
     @property
-    def is_only_cropped(self) -> bool:
-        """Whether nothing but the rectangle differs from the stored clip."""
-        return self.is_cropped and not self._changes_more
-
-    @property
     def is_stored(self) -> bool:
         """Whether the stored bytes are delivered as they are."""
         return not (self.is_cropped or self._changes_more)

@@ -10,7 +10,6 @@ import functools
 
 import av
 import numpy as np
-from av.video.stream import VideoStream
 
 from curation.video import bitstream
 from curation.video.info import VideoInfo
@@ -35,11 +34,6 @@ def entry_frames(info: VideoInfo) -> np.ndarray:
     if info.codec not in COPIED_CODECS:
         return np.empty(0, dtype=np.int64)
     return _idr_frames(info) if info.codec == "h264" else np.flatnonzero(info.keyframe)
-
-
-def lacks_presentation_times(info: VideoInfo, stream: VideoStream) -> bool:
-    """Whether the file's own times are not in display order, as with B-frames in AVI. `info` has the right ones."""
-    return info.corrected_times is not None
 
 
 def _idr_frames(info: VideoInfo) -> np.ndarray:

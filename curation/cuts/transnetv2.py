@@ -17,11 +17,9 @@ from curation.cuts.cut import Cut, Seen, cut_time_s, unseen
 from curation.errors import CannotDecode
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
-from curation.weights import packaged
 from curation.weights import published as _published
 from curation.weights.fetch import fetched
 
-WEIGHTS = packaged.TRANSNETV2
 THRESHOLD = 0.5  # the published one
 _WINDOW, _KEPT, _MARGIN = 100, 50, 25
 _SIZE = (48, 27)  # width, height

@@ -32,11 +32,6 @@ def write_batches(out: IO[bytes], batches: Iterable[pa.Table]) -> None:
             writer.write_table(pa.concat_tables(group))
 
 
-def write_with_columns(path: str, schema: pa.Schema, new: Mapping[str, pa.Array], out: IO[bytes]) -> None:
-    """Write the rows of a local file with the columns of `schema`. Those in `new` get these values."""
-    write_batches(out, with_columns(path, schema, new))
-
-
 def with_columns(path: str, schema: pa.Schema, new: Mapping[str, pa.Array]) -> Iterator[pa.Table]:
     """Yield those rows in batches."""
     yield schema.empty_table()

@@ -382,6 +382,3 @@ def way_out(key: str) -> str:
     """What to do about a list that lacks the column which this key of `input` names."""
     of_one_video = ". If it lists the cuts of one video, name that with input.path" if key == "column" else ""
     return f"(set input.{key}){of_one_video}"
-
-
-Clip = ListedClip  # its released name

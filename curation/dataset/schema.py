@@ -64,14 +64,6 @@ BY_HAND = Score("by_hand", "label", "", "clips that a person keeps or drops, wha
 """Stands among the rules of a decision, and has no column either: `by_hand: {keep: [CLIP_ID], drop: [CLIP_ID]}`."""
 
 
-def score(name: str) -> Score:
-    """The score called `name`. Raises KeyError naming the known scores."""
-    for candidate in (*SCORES, FOUND, BY_HAND):
-        if candidate.name == name:
-            return candidate
-    raise KeyError(f"no score is called {name!r}; known: {', '.join(s.name for s in SCORES)}")
-
-
 def scores_of(clips: pa.Schema) -> tuple[Score, ...]:
     """The built-in scores, then those that only this table's own metadata describe. No code of theirs is imported."""
     found, built_in = list(SCORES), set(CLIPS.names)

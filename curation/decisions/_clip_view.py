@@ -1,5 +1,7 @@
 """The rows of `clips/` in DuckDB: a connection, and the relation `clips`."""
 
+# In every module that names DuckDB's types: an evaluated annotation keeps the type alive for as long as any library
+# holds one of the module's functions, and DuckDB then prints a list of "leaked" objects at exit.
 from __future__ import annotations
 
 import os

@@ -30,11 +30,8 @@ from curation.decisions.rules import RulesError
 from curation.decisions.sampling_rules import BALANCE, Balance
 from curation.decisions.score_table import low_column
 from curation.decisions.videos import run_videos, runs_of
-from curation.moved import former
 from curation.scorers.duplicates import clusters as _clusters
 from curation.scorers.duplicates.groups import clip_vectors
-
-__getattr__ = former(__name__, "curation.decisions._released")
 
 QUALITY = ("aesthetic", "niqe", "sharpness")
 """What `best` is by default: the first of these that the dataset has."""

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import wraps
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -28,15 +28,12 @@ from curation.decisions.columns import CROPPED, DERIVED, MASKED, OTHER, WITHOUT_
 from curation.decisions.part_scores import PartScores
 from curation.decisions.ranks import CountedRanks, select
 from curation.decisions.results import Results
-from curation.decisions.rules import RulesError
 from curation.decisions.score_columns import Provenance, _codes, columns_of, nullable, whole_us
 from curation.decisions.survey import Survey, group_of, survey_part
-from curation.moved import former
 
 if TYPE_CHECKING:
     import duckdb
 
-__getattr__ = former(__name__, "curation.decisions.clip_ids")
 
 _T = TypeVar("_T")
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -57,17 +54,6 @@ class Measured:
     failed: int
     not_measured: int
     unscored: int
-
-
-class Sorted(Protocol):
-    """The finite values of a column in ascending order."""
-
-    kind: Any
-
-    @property
-    def count(self) -> int: ...
-
-    def at(self, place: int) -> float: ...
 
 
 class Scores(ABC):
@@ -102,21 +88,18 @@ class Scores(ABC):
     joined_parts: Sequence[tuple[str, dict[str, Any]]]
     part_starts: list[int]
     clip_schema: pa.Schema
-    _counts_ranks = True
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:
-        """The arguments are for the next base class, if the subclass is a part too. It then calls `_count`."""
-        super().__init__(*arguments, **options)
+    def __init__(self) -> None:
+        """The subclass then calls `_count`."""
         self.gates, self.labels = [], {}
-        self.sets, self.joined_parts = _no_set, ()
         self._provenance: dict[str, Provenance] = {}
         self._ranks: dict[str, CountedRanks] = {}
         self.results, self.sample = Results(), dict[str, np.ndarray]()
         self._answers = Results()  # apart from `results`, which may evict an answer
 
-    def _count(self, schema: pa.Schema, parts: int, known: Sequence[Score] | None = None) -> None:
+    def _count(self, schema: pa.Schema, parts: int) -> None:
         self.clip_schema = schema
-        self.known = scores_of(schema) if known is None else tuple(known)
+        self.known = scores_of(schema)
         self.filterable = filterable(schema)
         self.by_name = WITHOUT_COLUMN | {each.name: each for each in (*self.filterable, *self.known)}
         self.part_starts = [0] * (parts + 1)
@@ -167,7 +150,7 @@ class Scores(ABC):
         """Return for all clips what `survey_part` does for those of a part."""
         surveys = [Survey(score) for score in scores]
         columns = [columns_of(score)[0] for score in scores]
-        asked = (group, [score.name for score in scores], self._counts_ranks, self.sample_stride)
+        asked = (group, [score.name for score in scores], self.sample_stride)
         for found in self.map(survey_part, *asked, step="reading scores", columns=columns):
             for survey, some in zip(surveys, found, strict=True):
                 survey.add(some)
@@ -196,14 +179,13 @@ class Scores(ABC):
         """What measured a score, and why it could not be."""
         return self._provenance[score.name]
 
-    def ranked(self, column: str) -> Sorted:
+    def ranked(self, column: str) -> CountedRanks:
         """The finite values of a numeric column in order."""
         return self._ranks[column]
 
     def find_ranks(self, places: Iterable[tuple[str, int]]) -> None:
         """Announce that `ranked` columns will be asked for these places, so that the parts are read once."""
-        if self._counts_ranks:
-            select(self, [(self._ranks[column], place) for column, place in places])
+        select(self, [(self._ranks[column], place) for column, place in places])
 
     def once(self, key: Hashable, answer: Callable[[], Any]) -> Any:
         """An answer that depends on the clips and on `key` alone: worked out at the first call."""
@@ -262,10 +244,6 @@ class Scores(ABC):
             yield
         finally:
             self.con.unregister(relation)
-
-
-def _no_set(name: str) -> pa.Array:
-    raise RulesError(f"rules.found: no set of clips is called {name!r} here")
 
 
 def reusable(function: _Function) -> _Function:

@@ -150,16 +150,9 @@ def _first(clips: ClipSet) -> ClipSet:
     return ClipSet(clips.clips, bits)
 
 
-def origins(con: duckdb.DuckDBPyConnection, columns: Sequence[str]) -> dict[str, Any]:
+def caption_origins(scores: Scores) -> dict[str, Any]:
     """Per column of captions that a model was asked for: `models` {model: clips}, `errors`, and `fallbacks` {reason:
     clips}, merged captions in whose place one of the two stands; most first."""
-    sql = "SELECT {0}, count(*) FROM clips WHERE {0} IS NOT NULL GROUP BY 1"
-    counts = {name: Counter(dict(_rows(con, sql.format(quote(name))))) for name in _origin_columns(columns)}
-    return _origins(counts, columns)
-
-
-def caption_origins(scores: Scores) -> dict[str, Any]:
-    """`origins` of every kind, part by part."""
     counts = {name: Counter[str]() for name in _origin_columns(caption_columns())}
     for counted in scores.map(_origin_counts, step="counting models and errors"):
         for name, found in counted.items():

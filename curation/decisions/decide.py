@@ -26,7 +26,7 @@ from curation.dataset import schema
 from curation.dataset.numbers import EXACT_FLOATS
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
-from curation.decisions.by_part import Scores, Sorted, as_set, lasting, reusable
+from curation.decisions.by_part import Scores, as_set, lasting, reusable
 from curation.decisions.clip_ids import ODD, clip_numbers
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import Column, has_integers, precision
@@ -34,7 +34,7 @@ from curation.decisions.copies import was_compared
 from curation.decisions.large_integers import integer_at
 from curation.decisions.masking import OVERLAYS
 from curation.decisions.part_scores import PartScores
-from curation.decisions.ranks import ranks_within
+from curation.decisions.ranks import CountedRanks, ranks_within
 from curation.decisions.reasons import (
     Bound,
     Reason,
@@ -53,9 +53,6 @@ from curation.decisions.sampling_rules import COPIES
 from curation.decisions.score_columns import over_blocks
 from curation.decisions.score_table import high_column, low_column
 from curation.decisions.trims import trims
-from curation.moved import former
-
-__getattr__ = former(__name__, "curation.decisions._released")
 
 _RUN_SCORE = "; run `clipmill score DATASET`"
 TABLE: pa.Schema = pa.schema(
@@ -75,7 +72,7 @@ def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None
     """
 
     @cache
-    def ranked(column: str) -> Sorted:
+    def ranked(column: str) -> CountedRanks:
         if within is None:
             return scores.ranked(column)
         return ranks_within(scores, column, scores.ranked(column).kind, as_set(scores, within))
@@ -135,7 +132,9 @@ def can_mask(scores: Scores) -> bool:
     return bool(scores.measured[scores.score("mask_area").name].scored)
 
 
-def _percentiles(rule: Rule, score: schema.Score, ranked: Callable[[str], Sorted]) -> Iterator[tuple[bool, str, int]]:
+def _percentiles(
+    rule: Rule, score: schema.Score, ranked: Callable[[str], CountedRanks]
+) -> Iterator[tuple[bool, str, int]]:
     """For each percentage of a rule: whether it is `drop_lowest`, its column, and the rank of its threshold."""
     if rule.drop_lowest is not None and (count := ranked(column := low_column(score, rule.frames)).count):
         yield True, column, int(rule.drop_lowest * count)
@@ -212,12 +211,11 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Marked:
-    """`scores` with a decision's mask beside every row."""
+    """A decision's mask for every clip of a part."""
 
     reasons: tuple[Reason, ...]
     masks: np.ndarray  # unsigned (clips,)
     keeps: np.ndarray  # bool (clips,): nothing drops the clip
-    relation: str  # `scores` with the columns `keep` and, up to 64 reasons, `mask`
 
     def has(self, reason: Reason) -> np.ndarray:
         """Which clips have this reason: bool (clips,)."""
@@ -238,13 +236,11 @@ def outcome_of(scores: PartScores, found: Sequence[Reason], made: np.ndarray) ->
     return _counted(found, made, scores.durations_us)
 
 
-def outcome_with_trims(scores: Scores, bounds: Sequence[Bound]) -> tuple[Outcome, Outcome | None]:
-    """Return `outcome`, and with `crop: auto` that of the trimmed clips, whose seconds are those that they lose."""
-    return outcome(scores, bounds), trims_of(scores, bounds)
-
-
 def trims_of(scores: Scores, bounds: Sequence[Bound]) -> Outcome | None:
-    """Return the second result of `outcome_with_trims`, part by part. A mask may occur once for each part."""
+    """With `crop: auto`, return the outcome of the trimmed clips, whose seconds are those that they lose.
+
+    A mask may occur once for each part.
+    """
     if not any(bound.crop for bound in bounds):
         return None
     return remembered(scores, "trims", bounds, lambda: _trims(scores, reasons(scores, bounds)))
@@ -264,7 +260,7 @@ def _part_trims(part: PartScores, found: Sequence[Reason]) -> dict[str, list[int
 
 
 def trims_in(part: PartScores, found: Sequence[Reason], made: np.ndarray) -> Outcome:
-    """Return the second result of `outcome_with_trims` for reasons whose masks are known."""
+    """Return `trims_of` for one part, and for reasons whose masks are known."""
     rows, lost_ms = trims(part)
     return _counted(found, made[rows], 1000.0 * lost_ms)
 

@@ -10,18 +10,16 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset import schema
-from curation.decisions.by_part import Scores, Sorted, reusable
+from curation.decisions.by_part import Scores, reusable
 from curation.decisions.clip_set import ClipSet, Spaced
 from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN
 from curation.decisions.decide import judge
 from curation.decisions.part_scores import PartScores, score_of
+from curation.decisions.ranks import CountedRanks
 from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.results import digest_of
 from curation.decisions.score_columns import over_blocks
 from curation.decisions.score_table import QUANTILES, TOP, high_column, low_column
-from curation.moved import former
-
-__getattr__ = former(__name__, "curation.decisions._released")
 
 BINS = 48
 FEW, FAR = 200, 10  # see `histogram`
@@ -111,11 +109,11 @@ def _provenance(scores: Scores, score: schema.Score) -> dict[str, Any]:
     }
 
 
-def _rank(values: Sorted, share: float) -> int:
+def _rank(values: CountedRanks, share: float) -> int:
     return int(share * (values.count - 1))
 
 
-def quantiles(values: Sorted) -> dict[str, float]:
+def quantiles(values: CountedRanks) -> dict[str, float]:
     """Exact quantiles: the value at position floor(q (n - 1)), so a value that occurs."""
     return {f"{q:g}": float(str(values.kind(values.at(_rank(values, q))))) for q in QUANTILES}
 

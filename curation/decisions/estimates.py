@@ -15,7 +15,7 @@ from curation.decisions.survey import sample_rows
 
 
 class Estimate(NamedTuple):
-    """The two results of `outcome_with_trims`, and `Judged.failing`, scaled from the sample to all clips."""
+    """The results of `outcome` and `trims_of`, and `Judged.failing`, scaled from the sample to all clips."""
 
     outcome: Outcome
     trims: Outcome | None

@@ -1,7 +1,7 @@
 """Which scores a clip that is stored still lacks, given the models of a job: those that were off when it was made,
 those of another model, and those that failed.
 
-    wanted = measures(choices, motion=True)         # what would measure each column
+    wanted = measures_of_tasks(tasks)               # what would measure each column
     lacking(clips, wanted)                          # per column, the clips that do not have it from there
 
 What a model has said of a clip stands, also that it cannot take it (`too_small`): asked again it says the same. Where
@@ -20,7 +20,7 @@ from curation.scorers.audio.scorer import MODEL as AUDIO_LEVELS
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import Column, all_fields
 from curation.scoring.dependencies import columns_of, inputs_of
-from curation.scoring.plan import Task, plan
+from curation.scoring.plan import Task
 from curation.scoring.scorer import SOURCE
 from curation.weights.registry import Choice, class_of
 from curation.weights.retired import earlier_versions
@@ -46,15 +46,6 @@ class Measure:
     """The column is measured again when one of these is."""
     renews: bool = field(default=False, compare=False)
     """The values of the model's earlier versions count as lacking. Otherwise they stay, so that no verdict changes."""
-
-
-def measures(choices: Mapping[str, Choice], *, motion: bool) -> dict[str, Measure]:
-    """What fills in each column of a clip in a job with these models, by column.
-
-    Raises:
-        curation.weights.packaged.WeightsUnavailable: of a model whose weights say its name.
-    """
-    return measures_of_tasks(plan(SCORERS, choices, motion=motion))
 
 
 def measures_of_tasks(tasks: Iterable[Task]) -> dict[str, Measure]:

@@ -165,13 +165,11 @@ class PartScores:
             return []
         return [label for label in self.labels.get(name, ()) if label != OTHER]
 
-    def load(self, scores: Sequence[Score], *, models: bool = True) -> Columns:
-        """Add these scores to `columns`. `models`: with the names of their models, which take as long as the values."""
-        self.read_ahead(scores, models=models)
-        return self._loaded
-
     def read_ahead(self, scores: Iterable[Score], *, models: bool = False) -> None:
-        """Read these scores together, which is faster than one by one. `models` is as for `load`."""
+        """Read these scores together, which is faster than one by one.
+
+        `models`: with the names of their models, which take as long as the values.
+        """
         there = self._with_models if models else self._provenance_of
         new = list({each.name: each for each in scores if each.name not in there}.values())
         keys = [(each.name, *self.frequent_labels(each.name)) for each in new]
@@ -265,14 +263,6 @@ class PartScores:
     def part(self, number: int, names: Sequence[str]) -> pa.Table:
         """These columns of the piece that begins at `starts[number]`."""
         return self.pieces[number].read(names, repetitive(names))
-
-    def outside_of(self, *listed: pa.Array | None) -> np.ndarray:
-        """Which clips have none of the first clip ids, or one of the second: bool (clips,). None tests nothing."""
-        found = np.zeros(self.clips, bool)
-        for ids, wanted in zip(listed, (True, False), strict=True):
-            if ids is not None:
-                found |= self.among(ids) != wanted
-        return found
 
     def among(self, clip_ids: Sequence[str] | pa.Array) -> np.ndarray:
         """Which clips have one of these ids: bool (clips,)."""

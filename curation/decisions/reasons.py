@@ -267,17 +267,12 @@ def _tests(
         yield "label", score.name, test
 
 
-def passes_and_breaks(scores: Scores, rule: Rule, crop: bool) -> tuple[np.ndarray, np.ndarray]:
-    """Which clips pass a rule without percentages, and which break it: bool (clips,). One without a value does neither.
-
-    These are a decision's own tests, without its gates and manual choices.
-    """
-    passing, broken = passing_and_breaking(scores, judged_score(scores, rule.score, crop), rule)
-    return passing.where, broken.where
-
-
 def passing_and_breaking(scores: Scores, score: Score, rule: Rule) -> tuple[ClipSet, ClipSet]:
-    """Return what `passes_and_breaks` does, as sets. `score` is what the rule reads; a label must have been read."""
+    """Return which clips pass a rule without percentages, and which break it. One without a value does neither.
+
+    These are a decision's own tests, without its gates and manual choices. `score` is what the rule reads; a label
+    must have been read.
+    """
     tests = [("unscored", low_column(score, rule.frames), _absent), *_tests(scores, score, rule, rule.min, rule.max)]
     found = [Reason(word, score.name, False, True, bit, column, test) for bit, (word, column, test) in enumerate(tests)]
     parts = list(scores.map(_absent_and_broken, found, step=f"filtering by {rule.score}", columns=columns_read(found)))

@@ -171,10 +171,6 @@ def _number(value: Any, where: str) -> float:
     return value if is_large_integer(value) else float(value)
 
 
-LABELS_OF = {score.name: score.labels for score in schema.SCORES if score.labels}
-"""What a score that is a label can say; the sets of `found` are a dataset's own."""
-
-
 def _labels(value: Any, where: str, known: Sequence[str] | None) -> tuple[str, ...]:
     """`known`: all labels there are; empty for any text, None for names of sets."""
     value = [value] if isinstance(value, str | bool) else value

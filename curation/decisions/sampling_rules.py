@@ -8,7 +8,7 @@ validation_split: {fraction: 5%}
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
 
@@ -54,14 +54,6 @@ class Balance:
     def is_timed(self) -> bool:
         """Whether the budget is a duration. Then `fractions` are of the time, else of the clips."""
         return self.limit(0)[1] is not None
-
-    def scaled(self, fraction: float) -> "Balance":
-        """The same for a sample with this fraction of the clips."""
-        amount, unit = _amount(self.budget) if self.budget else (Fraction(0), "%")
-        if unit == "%":
-            return self
-        part = max(1, round(amount * _SECONDS.get(unit, 1) * fraction))
-        return replace(self, budget=f"{part} s" if unit in _SECONDS else part)
 
     def limit(self, clips: int) -> tuple[int | None, int | None]:
         """The budget in clips or in microseconds, where so many clips are there to draw from."""

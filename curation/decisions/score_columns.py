@@ -17,7 +17,6 @@ import pyarrow.compute as pc
 from curation.dataset import schema
 from curation.dataset.column_reader import ColumnReader, naming_damage
 from curation.dataset.extra_columns import merged_schema
-from curation.dataset.footers import read_footer
 from curation.errors import NO_AUDIO
 from curation.machine import cpu_count
 
@@ -77,12 +76,6 @@ def needed(known: Sequence[schema.Score]) -> list[str]:
     return ["duration_s", "gate", *(f"{s.column}{end}" for s in known for end in ("", "_error", "_model"))]
 
 
-def read_files(files: Sequence[str], known: Sequence[schema.Score]) -> Columns:
-    """The score columns of local Parquet files. A column that a file lacks is null."""
-    starts = np.cumsum([0, *(read_footer(path).metadata.num_rows for path in files)])
-    return gather(known, starts, lambda number: read_table(files[number], needed(known), _schema_of(known)))
-
-
 def read_table(path: str, columns: Sequence[str], whole: pa.Schema = schema.CLIPS) -> pa.Table:
     """Columns of one Parquet file, those that it lacks as null, in the types of the schema."""
     with pa.OSFile(path) as file, naming_damage(path):
@@ -104,11 +97,6 @@ def _padded(table: pa.Table, names: Sequence[str], whole: pa.Schema) -> pa.Table
 
 def _schema_of(known: Sequence[schema.Score]) -> pa.Schema:
     return merged_schema(pa.schema(score.fields()) for score in known)
-
-
-def from_table(table: pa.Table, known: Sequence[schema.Score]) -> Columns:
-    """The score columns of a table of clips."""
-    return gather(known, np.array([0, len(table)]), lambda _: table)
 
 
 def _absent(values: np.ndarray) -> np.ndarray:
@@ -287,82 +275,22 @@ def blocks(rows: int) -> Iterator[slice]:
     return (slice(start, min(start + ROWS, rows)) for start in range(0, rows, ROWS))
 
 
-def over_blocks(rows: int, work: Callable[[slice], Any], *, light: bool = False) -> list[Any]:
-    """`work` on every block, in several threads (numpy leaves the interpreter alone while it computes), in order.
-
-    `light`: the work is only comparisons. It gets larger blocks, or the threads would mostly wait for the interpreter.
-    """
+def over_blocks(rows: int, work: Callable[[slice], Any]) -> list[Any]:
+    """`work` on every block, in several threads (numpy leaves the interpreter alone while it computes), in order."""
     if rows <= 4 * ROWS:
         return [work(block) for block in blocks(rows)]
-    size = 8 * ROWS if light else ROWS
-    shares = np.array_split(np.arange(-(-rows // size)), THREADS)
+    shares = np.array_split(np.arange(-(-rows // ROWS)), THREADS)
 
     def some(share: np.ndarray) -> list[Any]:
-        return [work(slice(int(k) * size, min((int(k) + 1) * size, rows))) for k in share]
+        return [work(slice(int(k) * ROWS, min((int(k) + 1) * ROWS, rows))) for k in share]
 
     with ThreadPoolExecutor(THREADS) as pool:
         return [each for share in pool.map(some, shares) for each in share]
 
 
-class Ranked:
-    """The values of a column in ascending order, without keeping them: every `step`-th of them, and where it stands.
-
-    The value at any place is found exactly by looking through the column for what lies between two of those.
-    """
-
-    def __init__(self, values: np.ndarray, shares: Sequence[float], step: int = 4096) -> None:
-        """`values`: float32 (n,) with NaN where there is none; `shares`: quantiles to remember."""
-        self._values, self.kind = values, values.dtype.type
-        ordered = values[~np.isnan(values)]
-        ordered.sort()
-        self.count = len(ordered)
-        self._marks = np.append(ordered[::step], ordered[-1:])
-        self._below = np.searchsorted(ordered, self._marks, side="left")  # values smaller than the mark
-        self._step = step
-        places = [int(share * (self.count - 1)) for share in shares if self.count]
-        self._found = {place: float(ordered[place]) for place in places}
-
-    def at(self, place: int) -> float:
-        """The value at `place`, counted from 0, in ascending order."""
-        if place not in self._found:
-            mark = place // self._step
-            low, high = self._marks[mark], self._marks[min(mark + 1, len(self._marks) - 1)]
-            value = low
-            if low != high:
-                pieces = over_blocks(
-                    len(self._values), lambda block: _between(self._values[block], low, high), light=True
-                )
-                near = np.concatenate(pieces)
-                near.sort()
-                value = near[place - self._below[mark]]
-            self._found[place] = float(value)
-        return self._found[place]
-
-    def quantile(self, share: float) -> float:
-        """The value at place floor(share (n - 1)): a value that occurs."""
-        return self.at(int(share * (self.count - 1)))
-
-    def below(self, bound: float | np.float32) -> int:
-        """How many values are smaller."""
-        return int(sum(over_blocks(len(self._values), lambda block: np.count_nonzero(self._values[block] < bound))))
-
-    def above(self, bound: float | np.float32) -> int:
-        """How many values are larger."""
-        return int(sum(over_blocks(len(self._values), lambda block: np.count_nonzero(self._values[block] > bound))))
-
-
-def _between(values: np.ndarray, low: np.float32, high: np.float32) -> np.ndarray:
-    return values[(values >= low) & (values <= high)]
-
-
-def spread(where: np.ndarray, most: int) -> list[int]:
-    """Up to `most` of the places where `where`, bool (n,), is true: scattered over all of them, always the same ones,
-    and asking for more gives those and more."""
-    return scattered(np.flatnonzero(where), most)
-
-
 def scattered(places: np.ndarray, most: int) -> list[int]:
-    """`spread`, given the places."""
+    """Up to `most` of these places: scattered over all of them, always the same ones, and asking for more gives those
+    and more."""
     places = places.astype(np.uint64)
     keys = places * np.uint64(0x9E3779B97F4A7C15)  # the golden ratio's multiples lie evenly between 0 and 2**64
     nearest = np.argpartition(keys, most)[:most] if len(keys) > most else np.arange(len(keys))

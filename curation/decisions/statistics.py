@@ -30,9 +30,6 @@ from curation.decisions.reasons import KEPT_BY_HAND, Bound, crop_limit
 from curation.decisions.source_table import COSTS, LOSSES
 from curation.decisions.videos import PER_VIDEO, clips_of_sources, counted_runs
 from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
-from curation.moved import former
-
-__getattr__ = former(__name__, "curation.decisions._released")
 
 FORMATS = {"duration_s": "duration", "short_side": "resolution", "rate_fps": "frame rate"}
 """The plain columns that always get a histogram, with their titles."""
@@ -96,16 +93,11 @@ def sources_summary(con: duckdb.DuckDBPyConnection) -> dict[str, Any]:
     return {"total": sum(status.values()), "status": status, "errors": errors}
 
 
-def intake(con: duckdb.DuckDBPyConnection) -> list[dict[str, Any]]:
-    """The funnel's steps before any score: the seconds that came in, and what cutting lost of them.
-
-    Of a film that failed after its length was known, all seconds came in and were lost.
-    """
-    return _intake(con, _trimmed_s(con, "clips"))
-
-
 def intake_of(scores: Scores) -> list[dict[str, Any]]:
-    """Return the `intake` of a dataset."""
+    """Return the funnel's steps before any score: the seconds that came in, and what cutting lost of them.
+
+    Of a video that failed after its length was known, all seconds came in and were lost.
+    """
     found: list[dict[str, Any]] = scores.lasting("intake", lambda: _intake(scores.con, _trimmed_in_parts(scores)))
     return found
 
@@ -162,7 +154,7 @@ def funnel(taken_in: Sequence[dict[str, Any]], result: Outcome, trims: Outcome |
 
     `steps` are levels (`sources`, `candidates`, `kept`) with what is left, and losses between them with what they took.
     Where a person has chosen clips to keep, the level `kept_by_hand` says how much of `kept` they are.
-    With the `trims` of `outcome_with_trims`, the loss `auto_trimmed` comes last, and `kept` is the delivered time.
+    With the `trims` of `trims_of`, the loss `auto_trimmed` comes last, and `kept` is the delivered time.
     """
     steps = list(taken_in)
     seconds_in = steps[0]["seconds"]

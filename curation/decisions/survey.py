@@ -23,19 +23,17 @@ def group_of(score: Score) -> str:
     return "column survey" if isinstance(score, Column) else "survey"
 
 
-def survey_part(
-    part: PartScores, group: str, names: Sequence[str], with_digits: bool, stride: int | None
-) -> list[dict[str, Any]]:
+def survey_part(part: PartScores, group: str, names: Sequence[str], stride: int | None) -> list[dict[str, Any]]:
     """Return what `Survey.add` takes, for each of these scores. `stride` is that of the sample, if there is one."""
     scores = [part.by_name[name] for name in names]
 
     def compute(missing: list[int]) -> list[dict[str, Any]]:
         part.read_ahead([scores[number] for number in missing], models=True)
         rows = None if stride is None else sample_rows(part, stride)
-        return [_survey(part, scores[number], with_digits, rows) for number in missing]
+        return [_survey(part, scores[number], rows) for number in missing]
 
     keys = [digest_of(name, part.frequent_labels(name)) for name in names]
-    return part.results.each((group, with_digits, stride), keys, compute, is_lasting=True)
+    return part.results.each((group, stride), keys, compute, is_lasting=True)
 
 
 def sample_rows(part: PartScores, stride: int) -> np.ndarray:
@@ -46,11 +44,11 @@ def sample_rows(part: PartScores, stride: int) -> np.ndarray:
     return rows[rows < part.clips]
 
 
-def _survey(part: PartScores, score: Score, with_digits: bool, rows: np.ndarray | None) -> dict[str, Any]:
+def _survey(part: PartScores, score: Score, rows: np.ndarray | None) -> dict[str, Any]:
     provenance = part.provenance_of(score)
     values = {column: part.column(column) for column in columns_of(score)}
     is_unscored = _absent(values[columns_of(score)[0]]) & (part.gate_codes == 0)
-    is_ranked = with_digits and provenance.scored and score.kind != "label"
+    is_ranked = provenance.scored and score.kind != "label"
     return {
         "provenance": _as_data(provenance),
         "unscored": int(np.count_nonzero(is_unscored)),

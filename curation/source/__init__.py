@@ -1,6 +1,5 @@
 """One video's way from its file to scored clips. `SourceStage` runs the steps."""
 
-from curation.moved import former
 from curation.source._clips import SharedFrameScorers, damage_in
 from curation.source._settings import (
     KEY_SHORT_SIDE_PX,
@@ -25,5 +24,3 @@ __all__ = [
     "damage_in",
     "failed_row",
 ]
-
-__getattr__ = former(__name__, "curation._released.source")

@@ -171,19 +171,6 @@ class FilmFrames:
         """What it holds, by kind and frame number. Another one of the same video can be filled from it."""
         return {"small": self._cache, "previews": self._previews}
 
-    def keyframes(self) -> Iterator[tuple[int, VideoFrame]]:
-        """The film's key frames, and no others, in one pass; nothing is kept.
-
-        None of telecined film: a shot may begin between the two fields of a frame, and its packets do not tell where.
-        """
-        if cadence(self.info) is not None:
-            return
-        keys = np.flatnonzero(self.info.keyframe)
-        wanted = set(keys.tolist())
-        for number, frame in self._decode(keys, "nonkey", loop_filter=False):
-            if number in wanted:
-                yield number, frame
-
     def exact(self, numbers: np.ndarray) -> Iterator[tuple[int, VideoFrame]]:
         """Exactly the frames `numbers` in one pass, without loop filter; nothing is kept.
 

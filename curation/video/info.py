@@ -146,12 +146,6 @@ class VideoInfo:
         order = np.argsort(self.decode_rank)
         return np.sort(order[order == np.maximum.accumulate(order)])
 
-    @cached_property
-    def leads(self) -> np.ndarray:
-        """Bool per frame: after it frames are decoded that are shown before it (the key frame of an open GOP)."""
-        latest = np.maximum.accumulate(self.decode_rank)
-        return np.append(False, latest[:-1]) > self.decode_rank
-
     @property
     def note(self) -> str:
         """What a person should know about breaks in the video; nothing as a rule."""
@@ -179,19 +173,6 @@ class VideoInfo:
         """(width, height) in square pixels, upright."""
         width, height = round(self.width * self.sample_aspect_ratio), self.height
         return (height, width) if self.rotation in (90, 270) else (width, height)
-
-    @property
-    def start_s(self) -> float:
-        """The first frame's time in the container's clock, in seconds."""
-        return float(int(self.pts[0]) * self.time_base)
-
-    @cached_property
-    def is_vfr(self) -> bool:
-        """Whether frame durations differ by more than the rounding of the time base."""
-        if self.frames < 3:
-            return False
-        steps = np.diff(self.exact.pts)
-        return bool(steps.max() - steps.min() > max(1.0, 0.02 * float(np.median(steps))))
 
 
 def _in_format(info: VideoInfo, found: Format) -> VideoInfo:

@@ -48,10 +48,6 @@ _SAME_RATE = 0.005  # a header's rate that is so near to the exact one is only r
 _ENTRIES = 3  # key frames tried for the film's rotation: the first may be damaged
 
 
-class Restarted(av.error.InvalidDataError):
-    """No longer raised: `packets_of` reads on where timestamps restart. Kept for programs that catch it."""
-
-
 def packets_of(
     container: av.container.InputContainer, *streams: Stream, times: np.ndarray | None = None
 ) -> Iterator[av.Packet]:

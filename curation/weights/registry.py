@@ -59,9 +59,7 @@ class Report:
 _KEYS = ("implementation", "weights", "revision", "batch")
 
 
-def choose(
-    profile: str, overrides: Mapping[str, Mapping[str, Any]] | None = None, *, needs_flow: bool = True
-) -> dict[str, Choice]:
+def choose(profile: str, overrides: Mapping[str, Mapping[str, Any]] | None = None) -> dict[str, Choice]:
     """The choice for every role that the profile, or an override, has a model for.
 
     Args:
@@ -69,7 +67,6 @@ def choose(
         overrides: per role: `implementation` (a name from IMPLEMENTATIONS, or `off`), `weights` (a path that replaces
             the published ones; the first where there are several), `revision` (of a hub repository), `batch` (items per
             call of the network).
-        needs_flow: has no effect, since no profile's flow needs a package.
 
     Raises:
         ValueError: an unknown profile, role, implementation or key; the message lists the known ones.

@@ -65,14 +65,6 @@ class OpenClipImageEncoder(nn.Module):
         size = self.model.image_size
         self.image_size = int(size[0] if isinstance(size, tuple | list) else size)
 
-    @classmethod
-    def pretrained(cls, name: str = "ViT-H-14", weights: str = "laion2b_s32b_b79k") -> "OpenClipImageEncoder":
-        """The published encoder: `weights` is a tag of open_clip's (fetched from the hub) or a local file."""
-        from model.conditioning.open_clip_weights import open_clip_model
-
-        clip, config = open_clip_model(name, weights)
-        return cls(clip.visual, config=config)
-
     @torch.no_grad()
     def forward(self, images: Tensor) -> Tensor:
         """(N, 3, H, W) on [-1, 1] -> (N, D), not normalised to unit length."""

@@ -61,25 +61,6 @@ class KLAutoencoder(nn.Module):
         return torch.cat(parts).float()
 
 
-def encode_video(
-    autoencoder: Autoencoder,
-    frames: Tensor,
-    *,
-    sample: bool = False,
-    generator: torch.Generator | None = None,
-    chunk: int | None = None,
-) -> Tensor:
-    """What is diffused: frames (B, T, 3, H, W) on [-1, 1] -> scaled latents (B, T, C, h, w), by `chunk` frames."""
-    flat = frames.flatten(0, 1)
-    parts = [autoencoder.encode(part, sample=sample, generator=generator) for part in flat.split(chunk or len(flat))]
-    return torch.cat(parts).unflatten(0, frames.shape[:2]) * autoencoder.scaling_factor
-
-
-def encode_condition(autoencoder: Autoencoder, image: Tensor) -> Tensor:
-    """A conditioning frame (B, 3, H, W) on [-1, 1] -> the posterior's mode, unscaled, (B, C, h, w)."""
-    return autoencoder.encode(image)
-
-
 def decode_video(autoencoder: Autoencoder, latents: Tensor, *, chunk: int | None = None) -> Tensor:
     """Scaled latents (B, T, C, h, w) -> frames (B, T, 3, H, W) on [-1, 1] (clamped), float32, on the CPU.
 

@@ -58,16 +58,6 @@ class MotionBuckets:
             raise ValueError(f"motion score {score}: a clip that could not be scored has no motion bucket")
         return round(_interpolate(score, self.scores, self.buckets))
 
-    def representative(self, bucket: float) -> float:
-        """A score that falls into a bucket (the inverse of the map; where it is flat, the lowest such score)."""
-        for (s0, b0), (s1, b1) in zip(self._knots(), self._knots()[1:], strict=False):
-            if b0 <= bucket <= b1 and b1 > b0:
-                return s0 + (bucket - b0) / (b1 - b0) * (s1 - s0)
-        return self.scores[0] if bucket <= self.buckets[0] else self.scores[-1]
-
-    def _knots(self) -> list[tuple[float, float]]:
-        return list(zip(self.scores, self.buckets, strict=True))
-
     @classmethod
     def fit(
         cls,

@@ -19,33 +19,6 @@ class EncoderError(ValueError):
     """An encoder's weights cannot be had or do not fit; the message names the file."""
 
 
-def open_clip_model(name: str, weights: str) -> tuple[Any, dict[str, Any]]:
-    """A whole open_clip model and its configuration; never with random weights.
-
-    Args:
-        weights: a tag of open_clip's, or a local file.
-
-    Raises:
-        EncoderError: no such model, or the weights cannot be had.
-    """
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
-    import open_clip
-
-    config = open_clip.get_model_config(name)
-    if config is None:
-        raise EncoderError(f"open_clip has no model {name!r}; see open_clip.list_models()")
-    try:
-        clip = open_clip.create_model(name, pretrained=weights, require_pretrained=True)
-    except (RuntimeError, OSError) as error:
-        raise EncoderError(
-            f"open_clip {name}, weights {weights!r}: {error}; give a tag from open_clip.list_pretrained() with the hub "
-            "reachable, or a local file"
-        ) from error
-    return clip.eval().requires_grad_(False), config
-
-
 def save_tower(tower: nn.Module, config: dict[str, Any] | None, folder: Path) -> None:
     """Write one tower's weights beside the configuration of the model it belongs to.
 

@@ -50,17 +50,6 @@ class EpochOrder:
         self._windows = lru_cache(maxsize=4)(self._window)
         self._epochs = lru_cache(maxsize=2)(self._epoch)
 
-    @classmethod
-    def over(
-        cls, samples: np.ndarray, shards: np.ndarray, streams: Streams, *, window_shards: int = 16, stream: int = 0
-    ) -> EpochOrder:
-        """Of samples that are all known: their numbers, any int64, and the shard of each, non-decreasing; (N,)."""
-
-        def members(chosen: Sequence[int]) -> np.ndarray:
-            return np.concatenate([samples[slice(*np.searchsorted(shards, [each, each + 1]))] for each in chosen])
-
-        return cls(np.bincount(shards), members, streams, window_shards=window_shards, stream=stream)
-
     @property
     def samples(self) -> np.ndarray:
         """All samples, by shard. This reads the index of each."""

@@ -157,11 +157,6 @@ class SampleTable:
         indexes = self.indexes(range(len(self.urls)))
         return pa.concat_tables(index.select(SCHEMA.names) for index in indexes).combine_chunks()
 
-    @property
-    def shard(self) -> np.ndarray:
-        """The number of the shard of each sample, (N,) int64."""
-        return np.repeat(np.arange(len(self.urls)), np.diff(self.starts))
-
     def blocks(self, parts: Collection[str]) -> Iterator[tuple[np.ndarray, Block]]:
         """Every shard once, in no order: numbers of shards, and their block with at least these parts."""
         yield from self._held_blocks

@@ -12,11 +12,7 @@ from dataclasses import dataclass
 
 import torch
 from torch import Tensor, nn
-from torch._subclasses.fake_tensor import FakeTensorMode
 
-from curation.weights.unfilled import Unfilled
-
-from .unet import VideoUNet
 from .unet_config import UNetConfig
 
 
@@ -71,39 +67,6 @@ def count_activations(
             handle.remove()
     del result
     return ActivationBytes(kept, max(held.values(), default=0), tuple(held.values()))
-
-
-def training_activations(
-    config: UNetConfig,
-    *,
-    frames: int,
-    height: int,
-    width: int,
-    batch: int = 1,
-    tokens: int = 1,
-    checkpointing: bool = True,
-    dtype: torch.dtype = torch.bfloat16,
-) -> ActivationBytes:
-    """Activations of one training step on a batch of latents.
-
-    Args:
-        height, width: of the latent (pixels / 8).
-        tokens: context tokens: 1 for image-to-video, 77 for text.
-    """
-    with FakeTensorMode():
-        default = torch.get_default_dtype()
-        torch.set_default_dtype(dtype)  # fake parameters cannot be converted in place
-        try:
-            with Unfilled():
-                unet = VideoUNet(config)
-        finally:
-            torch.set_default_dtype(default)
-        unet.enable_activation_checkpointing(checkpointing)
-        sample = torch.randn(batch, frames, config.in_channels, height, width, dtype=dtype)
-        context = torch.randn(batch, tokens, config.cross_attention_dim, dtype=dtype)
-        c_noise, ids = torch.zeros(batch), torch.zeros(batch, config.num_vector_ids)
-        units = [module for unit in unet.fsdp_units() for module in unit] if checkpointing else []
-        return count_activations(lambda: unet(sample, c_noise, context, ids), unet.parameters(), units)
 
 
 def sampling_at_least(config: UNetConfig, *, frames: int, height: int, width: int, element_size: int) -> int:

@@ -63,7 +63,7 @@ def load_unet(
     except (json.JSONDecodeError, ValueError, TypeError) as error:
         raise CheckpointError(f"{directory / CONFIG_FILE}: {error}") from error
     state: dict[str, Tensor] = {}
-    for file in _weight_files(directory, variant, allow_pickle):
+    for file in _weight_files(directory, variant):
         state.update(read_weights(file, device=device, dtype=dtype, allow_pickle=allow_pickle))
     return _build(config, state, str(directory))
 
@@ -120,14 +120,6 @@ def unet_from_sgm(found: Mapping[str, Tensor], source: Path, config: UNetConfig 
     return _build(config, {back.get(key, SGM_PREFIX + key): value for key, value in found.items()}, str(source))
 
 
-def save_sgm(unet: VideoUNet, path: str | os.PathLike[str], *, dtype: torch.dtype | None = None) -> Path:
-    """Write the network as the `model.diffusion_model.` part of a generative-models checkpoint (safetensors)."""
-    state = unet.state_dict()
-    names = sgm_keys(state, unet.config)
-    write_weights({SGM_PREFIX + names[key]: value for key, value in state.items()}, path, dtype=dtype)
-    return Path(path)
-
-
 def load_sd21_into(unet: VideoUNet, path: str | os.PathLike[str], *, allow_pickle: bool = False) -> list[str]:
     """Initialise the spatial layers from Stable Diffusion 2.1, in place; temporal layers keep their values.
 
@@ -147,7 +139,7 @@ def load_sd21_into(unet: VideoUNet, path: str | os.PathLike[str], *, allow_pickl
     if path.is_dir():
         directory = path / "unet" if (path / "unet").is_dir() else path
         found: dict[str, Tensor] = {}
-        for file in _weight_files(directory, None, allow_pickle):
+        for file in _weight_files(directory, None):
             found.update(read_weights(file, allow_pickle=allow_pickle))
     else:
         found = read_weights(path, allow_pickle=allow_pickle, prefix=SGM_PREFIX)
@@ -176,7 +168,7 @@ def load_sd21_into(unet: VideoUNet, path: str | os.PathLike[str], *, allow_pickl
 # ---- files and sizes ----------------------------------------------------------------------------------------------
 
 
-def _weight_files(directory: Path, variant: str | None, allow_pickle: bool) -> list[Path]:
+def _weight_files(directory: Path, variant: str | None) -> list[Path]:
     """The file or shards with the weights of a diffusers model directory."""
     stem = WEIGHTS_FILE.removesuffix(".safetensors")
     tag = f".{variant}" if variant else ""

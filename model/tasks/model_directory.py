@@ -24,7 +24,6 @@ from typing import Any
 import torch
 from safetensors import SafetensorError
 
-from curation.moved import former
 from model._autoencoder import Autoencoder
 from model.conditioning.haar import HaarAutoencoder
 from model.conditioning.image import ImageEncoder, OpenClipImageEncoder, TransformersImageEncoder
@@ -45,8 +44,6 @@ from model.tasks.parts import ModelParts
 
 WEIGHTS = "model.safetensors"
 _WORDS_FILE = "words.json"
-
-__getattr__ = former(__name__, "model.tasks.load_save")
 
 
 def read_directory(

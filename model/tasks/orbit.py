@@ -9,14 +9,8 @@ from torch import Tensor
 from model.tasks.image_to_video import ImageToVideo
 from model.tasks.sampling import Progress, SamplingOptions
 
-VIEWS = 21
 FPS, MOTION_BUCKET = 7.0, 127.0
 """What the network is told of every orbit, in training and sampling: a turn has no rate and no motion of its own."""
-
-
-def azimuths(views: int = VIEWS) -> list[float]:
-    """Degrees of each view, from 0, evenly around."""
-    return [360.0 * k / views for k in range(views)]
 
 
 class Orbit(ImageToVideo):

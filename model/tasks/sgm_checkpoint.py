@@ -25,7 +25,6 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from curation.moved import former
 from model.conditioning.image import OpenClipImageEncoder, TransformersImageEncoder
 from model.conditioning.latents import KLAutoencoder
 from model.conditioning.sgm_names import (
@@ -43,8 +42,6 @@ from model.network.unet_config import UNetConfig
 from model.network.weight_files import compare_keys, fit, read_metadata, read_weights, write_weights
 from model.tasks.description import ModelDescription, published_image_to_video
 from model.tasks.parts import ModelParts
-
-__getattr__ = former(__name__, "model.tasks.load_save")
 
 FIRST_STAGE = "first_stage_model."
 IMAGE_ENCODER = "conditioner.embedders.0.open_clip.model.visual."

@@ -106,7 +106,7 @@ def checked_layout(
     family = as_family(model)
     layout = choose_layout(config, family.costs(stage, buckets), hardware)
     if layout.memory.total > hardware.memory:
-        refusal = too_large(stage, layout.memory, hardware.memory, config)
+        refusal = too_large(stage, layout.memory, hardware.memory)
         raise ConfigError(f"{refusal} {ways_to_fit(layout, family.costs, family.size_multiple)}")
     return layout
 
@@ -116,6 +116,6 @@ def memory_of(config: TrainConfig, stage: StageConfig, model: Any, ranks: int) -
     return as_family(model).costs(stage).memory(compute_of(config.compute, stage), ranks)
 
 
-def too_large(stage: StageConfig, estimate: MemoryEstimate, free: int, config: TrainConfig) -> str:
+def too_large(stage: StageConfig, estimate: MemoryEstimate, free: int) -> str:
     """Say that a stage does not fit."""
     return f"stage {stage.name} cannot fit: about {estimate} per rank, but {free / 2**30:.1f} GiB are available."

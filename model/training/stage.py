@@ -15,7 +15,6 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from curation.moved import former
 from curation.plural import plural
 from model.data.loader import load_batches
 from model.data.order import micro_batches
@@ -54,7 +53,6 @@ from model.training.step.muon import Muon
 from model.training.step.passes import Passes
 from model.training.step.sharding import device_mesh, parallelize, reshards
 
-__getattr__ = former(__name__, "model.families.svd.workload")
 log = logging.getLogger("clipmill.train")
 FINISH_WITHIN_S = 5.0
 """Asked to stop, a step that needs longer than this is dropped, and taken again on resuming: `torchrun` and Slurm kill

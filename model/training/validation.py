@@ -27,7 +27,6 @@ from torch import Tensor
 
 from curation.dataset.storage import Storage
 from curation.dataset.trigger_word import with_placeholder_filled
-from curation.moved import former
 from curation.runs.files import SAMPLES
 from curation.runs.videos import delete_files_showing
 from model.data._splits import held_out_folders
@@ -48,7 +47,6 @@ from model.training.stage_data.samples import StageData, wanted_of
 from model.training.step.sharding import evaluating
 from model.video_io import VideoFileError, read_image, to_bytes, write_video
 
-__getattr__ = former(__name__, "model.families.svd.sampling")
 log = logging.getLogger("clipmill.train")
 _FIRST_ORDINAL = 2**62  # those of training samples are far below
 _OWN_KEY = "prompt"  # in place of a clip's

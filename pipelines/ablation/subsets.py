@@ -8,7 +8,6 @@ that only the axis differs, clips without the score are in none of the four, not
 from fractions import Fraction
 from typing import Any
 
-from curation.dataset.schema import SCORES
 from curation.decisions.rules import Rule, Rules, RulesError, write_share
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
@@ -17,8 +16,6 @@ from pipelines.selection.clips import Clips
 
 SHARES = (Fraction(0), Fraction(1, 8), Fraction(1, 4), Fraction(1, 2))
 AXES = {"motion": "motion.coarse", "aesthetic": "aesthetic", "similarity": "similarity", "text": "text_area"}
-HIGH_IS_BAD = frozenset(score.name for score in SCORES if score.better == "low")
-ANY_FRAME = frozenset(score.name for score in SCORES if score.frames == "any")
 
 
 def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:

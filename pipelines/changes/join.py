@@ -6,7 +6,6 @@ from collections.abc import Callable
 import pyarrow as pa
 
 from curation.dataset.parts import NAME as PARTS
-from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.catalog.transaction import transaction
@@ -19,8 +18,6 @@ from pipelines.choices.joined_columns import (
     columns_joined_here,
 )
 from pipelines.errors import Refused
-
-__getattr__ = former(__name__, "pipelines.choices.joined_columns")
 
 
 def join(

@@ -14,7 +14,6 @@ from dataclasses import replace
 from functools import partial
 
 from curation.dataset.video_identity import video_id
-from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.catalog.queries.stamps import table_files
@@ -29,8 +28,6 @@ from pipelines.choices.footage.spans import without
 from pipelines.choices.footage.whole_video import ByField, on_all_frames
 from pipelines.choices.pending_changes import Fixed, Following
 from pipelines.choices.writes import finish_writes, write
-
-__getattr__ = former(__name__, "pipelines._released.opening")
 
 _TAKES_DROPPED = ", which takes in frames that were dropped"
 

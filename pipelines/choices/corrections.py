@@ -19,7 +19,6 @@ from curation.clips.delivery import COLUMNS, SMALLEST_PX, Delivery, even_span, p
 from curation.dataset.segment import PRUNED
 from curation.decisions.videos import clips_of_sources
 from curation.errors import CannotDecode
-from curation.moved import former
 from curation.plural import plural
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.cache import Catalog
@@ -34,8 +33,6 @@ from pipelines.choices.footage.cuts import footage_between, journal_value, neare
 from pipelines.choices.footage.layouts import clips_of_videos
 from pipelines.choices.footage.whole_video import Note
 from pipelines.choices.writes import judge_corrected
-
-__getattr__ = former(__name__, "pipelines._released.opening")
 
 _END_SLACK_S = 0.05  # a duration that was read with one decimal may lie this far beyond the end
 _SHORTEST_PART_S = 0.2  # a split that leaves less, or a single frame, was meant as a trim

@@ -260,15 +260,6 @@ def _write_corrected(dataset: Dataset, clips: pa.Table, names: list[str]) -> Non
         write_column_values(dataset, values)
 
 
-def listed_ids(table: pa.Table) -> pa.ChunkedArray:
-    _check_shape(table)
-    ids = _scalars("clip_id", table["clip_id"]).cast(pa.string())
-    counts = pc.value_counts(ids)
-    if twice := counts.field("values").filter(pc.greater(counts.field("counts"), 1)):
-        raise _listed_twice(twice[0].as_py())
-    return ids
-
-
 def _check_shape(first: pa.Table | pa.RecordBatch, rest: Iterable[pa.RecordBatch] = ()) -> None:
     if first.column_names.count("clip_id") != 1 or first.num_columns < 2 or not first.num_rows:
         has = f"{plural(first.num_rows + sum(map(len, rest)), 'row')} and the columns {', '.join(first.column_names)}"

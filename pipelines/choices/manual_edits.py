@@ -72,13 +72,6 @@ def _current(edits: Edits, field: str, clip_id: str, unedited: str | None) -> st
     return (unedited or "") if edited is None else edited
 
 
-def set_captions(
-    edits: Edits, captions: Mapping[str, str | None], originals: Originals, seen: str | None = None
-) -> Change | None:
-    """Edit captions; None or an empty one restores the original. Raises Conflict if the caption is no longer `seen`."""
-    return set_texts(edits, CAPTION, captions, originals, seen)
-
-
 def set_texts(
     edits: Edits, field: str, texts: Mapping[str, str | None], originals: Originals, seen: str | None = None
 ) -> Change | None:

@@ -18,11 +18,8 @@ if TYPE_CHECKING:
 @click.command("dashboard")
 @click.argument("datasets", nargs=-1, required=True, metavar="DATASET|RUN...")
 @click.option("--port", type=click.IntRange(0, 65535), default=8080, show_default=True, help="0: any free port.")
-@click.option("--all-clips", is_flag=True, hidden=True, help="No effect: the pages always see all clips.")
 @public_url_option
-def dashboard_command(
-    datasets: tuple[str, ...], port: int, all_clips: bool = False, public: "PublicUrl | None" = None
-) -> None:
+def dashboard_command(datasets: tuple[str, ...], port: int, public: "PublicUrl | None" = None) -> None:
     """Serve a page on which the thresholds of each DATASET are chosen, saved and exported.
 
     A RUN is the output folder or URL of `clipmill train`. It gets a live page, and its datasets are shown too.
@@ -66,4 +63,4 @@ def dashboard_command(
     address = f"{public}/{first_page}   through a proxy to {local}" if public else local + first_page
     announce = partial(click.echo, f"{address}   (Ctrl-C ends it)")
     roots = [dataset for dataset in datasets if dataset not in runs]
-    serve(roots, port=port, all_clips=all_clips, on_listening=announce, runs=runs, public=public, guard=guard)
+    serve(roots, port=port, on_listening=announce, runs=runs, public=public, guard=guard)

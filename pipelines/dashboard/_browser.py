@@ -220,7 +220,6 @@ class Browser:
             "total": len(result.clips),
             "all": self.scores.clips,
             "order": _sources.default_order(self.scores),
-            "sample": "",  # released programs read it
             "duration": formatting.clock(delivered_s(self.scores, result.clips.clips, crop_limit(self.bounds))),
             "notes": [fact for fact, _ in notes],
             "offer": next((remedy for _, remedy in notes if remedy), None),

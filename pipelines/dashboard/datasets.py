@@ -21,7 +21,6 @@ from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import Outcome
 from curation.decisions.reasons import LAST_FILTERS, Bound
 from curation.decisions.rules import Rule, Rules, parse_rules
-from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
 from pipelines.catalog.queries.cache import open_catalog
@@ -34,10 +33,8 @@ from pipelines.catalog.transaction import open_for_reading
 from pipelines.choices.sets import save_set
 from pipelines.report.cards import sides_of
 from pipelines.report.page import sources_of
-from pipelines.search.find import Finder, Found, Question, finder_of, told
+from pipelines.search.find import Finder, Found, finder_of, told
 from pipelines.selection.clips import Clips
-
-__getattr__ = former(__name__, "pipelines.dashboard.registry")
 
 _MOST_ROWS = 1000  # of a dataset, about 10 kB each
 _FOLLOWS_AFTER = 5  # times as long as it took to open, a large dataset is opened again for a running job's new clips
@@ -85,11 +82,7 @@ class OpenDataset:
         lock: held by whoever changes the dataset.
     """
 
-    sample = None
-    """Released programs ask whether the pages show only a sample. They never do."""
-
-    def __init__(self, name: str, dataset: Dataset, *, all_clips: bool = False) -> None:
-        """`all_clips` has no effect."""
+    def __init__(self, name: str, dataset: Dataset) -> None:
         self.name = name
         self.dataset = dataset
         self.clips = Clips(open_catalog(dataset))
@@ -168,11 +161,6 @@ class OpenDataset:
     def tiles(self) -> dict[str, dict[str, Any]]:
         """By clip id, the few columns that the Browse page has read."""
         return self.snapshot.once("tiles", dict)
-
-    @property
-    def audited(self) -> dict[str, dict[str, Any]]:
-        """The same for the clips of audits."""
-        return self.tiles
 
     def what_if(self, rules: Rules, recorded: dict[str, Any] | None = None) -> WhatIf:
         """What these rules would do, or a recorded decision does. Raises RulesError."""
@@ -299,18 +287,14 @@ class OpenDataset:
             seen = parse_rules(began, scores=known) if began and began["name"] == name else None
             return self.clips.decide(rules, name, seen=seen)
 
-    def prepare_finding(self, question: Question | None = None) -> None:
-        """Open what searches need, or such a question: a while with a million clips, in which others are answered."""
-        self.finder().prepare(question)
+    def prepare_finding(self) -> None:
+        """Open what searches need: a while with a million clips, in which others are answered."""
+        self.finder().prepare()
 
     def finder(self) -> Finder:
         """Return what searches the snapshot's clips. Raises DatasetError."""
         self._check_files()
         return finder_of(self.snapshot)
-
-    def find(self, question: Question, most: int) -> Found:
-        """The clips that answer a question, the likest first. Raises DatasetError."""
-        return self.finder().find(question, most)
 
     def told(self, found: Found) -> list[dict[str, Any]]:
         """What is said of the clips that were found, see `pipelines.search.find.told`. Raises DatasetError."""
@@ -352,26 +336,6 @@ class OpenDataset:
                 return near[0]
         found = self.rows(places_of_ids(self.parts, [clip_id]).tolist())
         return found[0] if found else None
-
-    # --- for released programs: all clips in a `ScoreTable` ---
-
-    @property
-    def scores(self) -> Any:
-        """The snapshot's scores. Raises DatasetError or SchemaError."""
-        return self.snapshot.all_scores
-
-    def reopen(self) -> Any:
-        """`refresh`, which returns `scores`."""
-        return self._advance().all_scores
-
-    def ask(self, sql: str, parameters: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
-        """Rows of a query over `scores`, `clips` and `sources`."""
-        with self.lock:
-            return list(self.scores.con.execute(sql, list(parameters)).fetchall())
-
-    def sample_words(self) -> str:
-        """The label of a page that shows a sample, so none."""
-        return ""
 
 
 def _rules_of(bounds: Sequence[Bound]) -> tuple[list[Rule], bool]:

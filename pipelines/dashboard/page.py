@@ -14,7 +14,7 @@ from pipelines.catalog.words.reasons import reasons_words
 from pipelines.dashboard._offers import offer
 from pipelines.dashboard._page_work import add_progress_bar, in_thread
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.navigation import STEPS, navigation
+from pipelines.dashboard.navigation import navigation
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_link
 from pipelines.report import figures
@@ -22,7 +22,6 @@ from pipelines.report.cards import compared_column
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
-PAGES = {path: title for pages in STEPS.values() for path, title in pages.items()}
 
 
 def macro(template: str, name: str, *args: Any) -> str:

@@ -25,7 +25,7 @@ class Registry:
         train_link: the page that starts a run on `{dataset}`, where the application has one.
     """
 
-    def __init__(self, roots: Iterable[str] | Callable[[], Mapping[str, str]], *, all_clips: bool = False) -> None:
+    def __init__(self, roots: Iterable[str] | Callable[[], Mapping[str, str]]) -> None:
         use_server_memory()
         self.train_link = ""
         if callable(roots):

@@ -104,7 +104,6 @@ def serve(
     *,
     host: str = "127.0.0.1",
     port: int = 8080,
-    all_clips: bool = False,
     on_listening: Callable[[], None] = lambda: None,
     runs: Sequence[str] = (),
     public: PublicUrl | None = None,
@@ -112,7 +111,7 @@ def serve(
 ) -> None:
     """Serve the dashboard until interrupted. On a loopback address only requests that name this machine are answered,
     so that no page elsewhere can reach it through a name of its own. `on_listening` is called once it answers.
-    `all_clips` has no effect. `runs` are the outputs of training runs, whose datasets are shown too.
+    `runs` are the outputs of training runs, whose datasets are shown too.
 
     Behind a proxy, `public` is the URL at which people reach it, and `guard` must make the application ask for a token.
     """

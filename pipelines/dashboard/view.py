@@ -13,7 +13,6 @@ from urllib.parse import quote, urlencode
 
 from curation.data_files import read_json
 from curation.dataset.schema import BY_HAND, Score
-from curation.decisions.choices import with_changes
 from curation.decisions.masking import OVERLAYS
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
@@ -50,11 +49,6 @@ class View:
     def by_hand(self) -> Rule:
         """The clips that a person has chosen."""
         return self.rule(BY_HAND.name) or Rule(BY_HAND.name)
-
-    def with_choice(self, clip_id: str, choice: str) -> "View":
-        """The same view with one clip to `keep` or `drop` by hand; any other choice leaves it to the rules."""
-        changes = {clip_id: choice if choice in ("keep", "drop") else ""}
-        return replace(self, rules=with_changes(self.rules, changes), recorded=None)
 
     def with_rule(self, rule: Rule) -> "View":
         """The same view with another rule for one score; a rule that restricts nothing goes."""

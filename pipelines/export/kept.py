@@ -2,11 +2,8 @@
 
 from typing import Any
 
-from curation.moved import former
 from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError
-
-__getattr__ = former(__name__, "pipelines.trainers.kept")
 
 
 def check_none_gone(dataset: str | Dataset, record: dict[str, Any], found: int) -> None:

@@ -77,10 +77,10 @@ class TableEditor:
                 rows[as_read.key(video)].append(cells)
         return Table(dict(rows), as_read, separator)
 
-    def table_of(self, stem: str, rows: RowsByKey, separator: str = "") -> Table:
+    def table_of(self, stem: str, rows: RowsByKey) -> Table:
         """Return the table that has these rows."""
         name = f"{stem}.jsonl"
-        return self.parse(name, {name: as_lines(rows)})._replace(separator=separator)
+        return self.parse(name, {name: as_lines(rows)})
 
     def readers(self, table: Table, videos: Iterable[str]) -> dict[str, set[str]]:
         """Return which of these videos each row describes. A row may leave out its video's folder or suffix."""

@@ -45,24 +45,6 @@ def has_films_name(name: str) -> bool:
     return name.rpartition(".")[2].lower() in VIDEO_SUFFIXES
 
 
-def search(path: str, skip: str | None, others: Others) -> Iterator[tuple[str, bool]]:
-    """Paths of films, with True; and at the end those of folders that cannot be read, with False.
-
-    Args:
-        skip: a folder that is left out, with a slash at its end.
-        others: takes what is no film.
-
-    Raises:
-        OSError: the folder itself cannot be read.
-    """
-    for folder, videos, rest in _contents(path, skip):
-        yield from ((os.path.join(folder, name), True) for name in videos)
-        for name in rest or ():
-            others.add(name)
-        if rest is None:
-            yield folder, False
-
-
 def _contents(path: str, skip: str | None) -> Iterator[tuple[str, list[str], list[str] | None]]:
     """Each folder with the names of its videos and of its other files; None for these if it cannot be read."""
     closed: list[OSError] = []

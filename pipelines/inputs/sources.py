@@ -3,14 +3,13 @@
 Lists are read in a streaming way: they may name more sources than memory holds.
 """
 
-import logging
 import os
 import pickle
 import shutil
 import tempfile
 import zlib
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from functools import cache, partial
@@ -57,9 +56,6 @@ from pipelines.inputs.folder import _has_videos_name, has_films_name
 from pipelines.inputs.found import Found, Reading, found_at, tables
 from pipelines.inputs.partition import Owner
 from pipelines.inputs.upload_captions import FOLDER as UPLOADS
-from pipelines.spec.sections import Input
-
-logger = logging.getLogger(__name__)
 
 _AT_ONCE = 1000
 _PACKED = r"(?i)::|\.(zip|tar|tgz|gz|bz2|xz|m3u8|mpd)($|\?)"
@@ -84,30 +80,17 @@ FOUND = pa.schema([("uri", pa.binary()), ("size", pa.int64())])
 """Sources as tables. Uris are UTF-8."""
 
 
-def find_sources(
-    uris: Iterable[str],
-    *,
-    column: str = "uri",
-    exclude: str | None = None,
-    say: Callable[[str], None] = logger.warning,
-) -> Iterator[pa.Table]:
-    """The sources that the inputs name (`FOUND`), in their order; one that two of them name comes twice.
+def find_described(reading: Reading, exclude: str | None) -> Iterator[pa.Table]:
+    """The sources that the inputs name, in their order; one that two of them name comes twice.
+
+    The tables are as `DESCRIBED`, or as `FOUND` where the inputs say nothing about their sources.
 
     Args:
-        uris: inputs as `pipelines.spec.Input.uris` describes them.
-        column: the column of lists that names a source; paths in it are relative to the list.
         exclude: a folder that is skipped when a folder is searched: the job's own output.
-        say: is told, in a sentence each, what a person should know of the inputs.
 
     Raises:
         InputError: an input that is neither there nor looks like the name of a video, or a list without the column.
     """
-    reading = Reading(Input.model_construct(uris=list(uris), column=column), say)
-    return (found.select(FOUND.names) for found in find_described(reading, exclude))
-
-
-def find_described(reading: Reading, exclude: str | None) -> Iterator[pa.Table]:
-    """`find_sources`, with what the inputs say about each source: tables as `DESCRIBED`, or as `FOUND` for nothing."""
     enforce()
     output = absolute(exclude).rstrip("/") + "/" if exclude else None
     metadata = Metadata(reading, Stored(reading))

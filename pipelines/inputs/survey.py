@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable, Iterator
-from itertools import islice
 from typing import Any, NamedTuple
 
 import duckdb
@@ -190,12 +189,6 @@ class Survey:
         sql = "SELECT uri, duplicate_of FROM done SEMI JOIN parts USING (uri) WHERE status = 'duplicate'"
         return {_text(uri): original for uri, original in self._rows(sql) if original}
 
-    def rounds(self, most: int, without: Collection[str]) -> Iterator[dict[str, int | None]]:
-        """The same, but for some uris, up to `most` at a time: size by uri."""
-        left = (pair for pair in self.todo() if pair[0] not in without)
-        while some := dict(islice(left, most)):
-            yield some
-
     def _row(self, sql: str) -> Any:
         return next(self._rows(sql))
 
@@ -235,7 +228,7 @@ class Named:
 
 
 def gather(found: Iterable[pa.Table]) -> Named:
-    """What the inputs name: tables as `pipelines.inputs.sources.find_sources` gives them.
+    """What the inputs name: tables as `pipelines.inputs.sources.find_described` gives them.
 
     Raises:
         NoRoom: see there.

@@ -15,7 +15,6 @@ from itertools import islice
 from curation.dataset.store_cache import as_listed
 from curation.decisions.rules import RulesError
 from curation.fetch.pace import NOTES, Pace
-from curation.moved import former
 from curation.scoring.plan import expensive_columns, given_by, only
 from curation.stored_records import NewerFormat
 from pipelines.catalog.dataset import Dataset
@@ -43,8 +42,6 @@ from pipelines.spec.former_models import retired_role_warnings, with_former_mode
 from pipelines.spec.presets import with_own_preset
 from pipelines.store.commit import Committer, duplicate_row
 from workers.cpu_clock import CpuClock
-
-__getattr__ = former(__name__, "pipelines._released.jobs")
 
 _SAMPLED_INPUTS = 3  # that a node must be able to read
 _LATE_COPIES = "some copies were recognised only after their download; this run does not use their captions and columns"

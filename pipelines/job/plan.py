@@ -167,9 +167,6 @@ class CorpusPlan:
     unexported: tuple[str, ...] = ()
 
 
-Plan = CorpusPlan  # its released name
-
-
 _SOURCES = ("probe", "cuts", "clips", "scores")
 
 

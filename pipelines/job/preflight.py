@@ -4,7 +4,6 @@ import os
 
 from curation.fetch.allowed_weights import check_weight_files
 from curation.fetch.input_policy import Forbidden, InputPolicy, from_environment
-from curation.moved import former
 from curation.weights.fetch import fetch_missing, fetched
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.published import TRANSNETV2
@@ -13,8 +12,6 @@ from curation.weights.remote import HubWeights, LocalWeights, UrlWeights
 from pipelines.errors import Refused
 from pipelines.spec import Spec
 from pipelines.spec.former_models import newly_named_retired
-
-__getattr__ = former(__name__, "pipelines._released.pools")
 
 
 def check_weights_allowed(spec: Spec, policy: InputPolicy) -> None:

@@ -5,14 +5,12 @@
 What a clip lacks is read from its row (`curation.decisions.lacking`), so the same command goes on where it was stopped.
 """
 
-from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Collection, Sequence
 
 from curation.clips.delivery import BOX_COLUMNS
 from curation.decisions.clip_ids import id_numbers
 from curation.decisions.crop import limit_of
 from curation.decisions.decide import checksum
-from curation.moved import former
 from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
@@ -31,10 +29,6 @@ from pipelines.job.steps import Job, Show, Step
 from pipelines.spec import Spec
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
 from pipelines.store.unscored import Only, Unscored
-
-__getattr__ = former(__name__, "pipelines._released.jobs")
-
-Run = Callable[..., Iterator[Any]]
 
 
 def run_scoring(

@@ -15,7 +15,6 @@ from curation.decisions.columns import filterable
 from curation.decisions.decide import TABLE, decided, resolve
 from curation.decisions.rules import Rules, parse_rules
 from curation.decisions.sampling_rules import BALANCE
-from curation.moved import former
 from curation.scoring.dependencies import columns_of
 from curation.scoring.plan import expensive_columns, given_by, only
 from pipelines.catalog.dataset import Dataset
@@ -28,8 +27,6 @@ from pipelines.job.curate import Curation, deferred
 from pipelines.job.saved_rules import SavedChanges
 from pipelines.spec import Spec
 from pipelines.store.unscored import Unscored
-
-__getattr__ = former(__name__, "pipelines._released.jobs")
 
 
 def score_new_columns(job: Curation) -> None:

@@ -15,10 +15,9 @@ import jinja2
 from curation.dataset.schema import Score
 from curation.decisions.reasons import KEPT_BY_HAND
 from curation.fetch.member import file_name
-from curation.moved import former
 from curation.url_secrets import public
 from pipelines.catalog.words.display import has_thumbnail
-from pipelines.catalog.words.filters import COLORS, Filter, idle_filters
+from pipelines.catalog.words.filters import Filter, idle_filters
 from pipelines.catalog.words.formatting import (
     clock,
     count,
@@ -44,12 +43,10 @@ WORDS = {
     "lost_error": "Errors",
 }
 
-__getattr__ = former(__name__, "pipelines.catalog.words.formatting")
 
 _AXIS_MARGIN = 0.05  # of the axis; a handle at its very end would mean no threshold
 _NARROWEST_BAR = 0.8  # percent of the axis: bars stay visible beside a distant threshold
 _COUNT_TICKS = 3  # at most; the plot is low
-HUES = len(COLORS)
 _GREYS = {
     "lost_transition": 22,
     "lost_short": 40,

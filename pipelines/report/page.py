@@ -25,7 +25,7 @@ from curation.decisions.distributions import slider_summaries
 from curation.decisions.estimates import sample_of
 from curation.decisions.examples import some_of, with_reasons
 from curation.decisions.reasons import Bound, crop_limit, has_masks, judged_score
-from curation.decisions.statistics import FORMATS, PER_SOURCE, per_source, statistics
+from curation.decisions.statistics import PER_SOURCE, per_source, statistics
 from curation.decisions.videos import counted_runs
 from curation.errors import NOT_APPLICABLE, CannotDecode
 from curation.url_secrets import public
@@ -169,15 +169,6 @@ def render(
             sources_left_out=max(0, found["sources"]["total"] - SHOWN_SOURCES),
         )
     )
-
-
-def format_cards(found: dict[str, Any]) -> list[dict[str, Any]]:
-    """The histograms of duration, resolution and frame rate in these statistics."""
-    return [
-        summary | {"score": name, "name": FORMATS[name], "figure": figures.histogram(summary["histogram"])}
-        for name, summary in found.get("formats", {}).items()
-        if "histogram" in summary
-    ]
 
 
 def _edges(scores: Scores, bounds: Sequence[Bound]) -> dict[str, dict[str, Any]]:

@@ -17,7 +17,6 @@ import pyarrow.compute as pc
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.segment import PRUNED
 from curation.decisions.rules import parse_rules
-from curation.moved import former
 from curation.scorers.concepts.calibration import is_calibrated
 from curation.scorers.embedding.frame_size import MIN_SIDE_PX
 from curation.weights.fetch import fetch_missing
@@ -40,8 +39,6 @@ from pipelines.search.find import is_clip_id, read_picture
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import resolve
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
-
-__getattr__ = former(__name__, "pipelines._released.jobs")
 
 Example = str | os.PathLike[str]
 """A clip's id, or the path of an image."""

@@ -131,10 +131,10 @@ class _Concept:
         return classifier.fit(self.model, direction_of, Description(self.text or "", yes=yes, no=no))
 
 
-def update_concepts(spec: Spec, dataset: Dataset, *, cache: bool = False) -> list[str]:
-    """Bring the columns up to date with the spec, the examples and the embeddings. Returns warnings. Raises Refused.
+def update_concepts(spec: Spec, dataset: Dataset) -> list[str]:
+    """Bring the columns up to date with the spec, the examples and the embeddings.
 
-    `cache` has no effect.
+    Returns warnings. Raises Refused.
     """
     texts = {name: concept.text for name, concept in spec.embedded_concepts().items()}
     if not texts:

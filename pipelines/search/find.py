@@ -28,7 +28,6 @@ from curation.decisions.by_part import Scores
 from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.clip_set import ClipSet
 from curation.errors import CannotScore
-from curation.moved import former
 from curation.scorers.captions.kinds import CAPTIONS
 from curation.scorers.concepts.calibration import unit
 from curation.scorers.concepts.classifier import LIKELY, WITHOUT, Classifier, Description, fit, probability
@@ -41,9 +40,7 @@ from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import Edits
 from pipelines.search.captions import best_captions
 from pipelines.search.towers import Towers
-from pipelines.search.vectors import HasFiles, Vectors, Wanted, as_scores, model_of
-
-__getattr__ = former(__name__, "pipelines._released.opening")
+from pipelines.search.vectors import Vectors, Wanted, model_of
 
 _CAPTION_CUTOFF = 0.6  # of the words, by rarity: one of two equally rare words is not enough, two of three are
 _PICTURE_PX = 512  # of which the models see less: a photograph of 50 million pixels need not become as many numbers
@@ -101,11 +98,9 @@ class Found:
 class Finder:
     """Answers queries about one dataset, from any number of threads. What the first has to open is kept."""
 
-    def __init__(
-        self, dataset: Dataset, scores: Scores | HasFiles, say: Callable[[str], None] = lambda line: None
-    ) -> None:
+    def __init__(self, dataset: Dataset, scores: Scores, say: Callable[[str], None] = lambda line: None) -> None:
         """It reads nothing yet. `say` is told what takes a while."""
-        self._dataset, self._scores, self._say = dataset, as_scores(scores), say
+        self._dataset, self._scores, self._say = dataset, scores, say
         self._edits = Edits(dataset)
         self._towers_by_model: dict[str, Towers] = {}
         self._examples: dict[int, np.ndarray] = {}
@@ -258,10 +253,10 @@ def finder_of(snapshot: Snapshot, say: Callable[[str], None] = lambda line: None
     return snapshot.once("finder", lambda: Finder(snapshot.dataset, snapshot.parts, say))
 
 
-def places_by_id(clips: Scores | HasFiles, clip_ids: Iterable[str]) -> dict[str, int]:
+def places_by_id(clips: Scores, clip_ids: Iterable[str]) -> dict[str, int]:
     """The places of those of these clips that are there."""
     wanted = list(clip_ids)
-    places = places_of_ids(as_scores(clips), wanted).tolist()
+    places = places_of_ids(clips, wanted).tolist()
     return {clip_id: place for clip_id, place in zip(wanted, places, strict=True) if place >= 0}
 
 
@@ -294,14 +289,13 @@ def read_picture(file: str | BinaryIO, name: str) -> np.ndarray:
 _TOLD = ("clip_id", "source_uri", "start_s", "duration_s", "thumbnail_size", *(f"caption_{kind}" for kind in CAPTIONS))
 
 
-def told(clips: Scores | HasFiles, places: Sequence[int]) -> list[dict[str, Any]]:
+def told(clips: Scores, places: Sequence[int]) -> list[dict[str, Any]]:
     """What is said of clips that were found, in the order given."""
     return read_columns(clips, places, _TOLD)
 
 
-def read_columns(clips: Scores | HasFiles, places: Sequence[int], columns: Sequence[str]) -> list[dict[str, Any]]:
+def read_columns(scores: Scores, places: Sequence[int], columns: Sequence[str]) -> list[dict[str, Any]]:
     """A few columns of a few clips, with `clip_id` and `place`, in the order given. An unknown column is None."""
-    scores = as_scores(clips)
     stored = set(scores.clip_schema.names)
     names = [name for name in ("clip_id", *columns) if name in stored]
     rows = scores.take_rows(np.asarray(places, np.int64), names).to_pylist()

@@ -6,7 +6,6 @@ over the same range: its stored clips, whose index stays valid, and its correcte
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
@@ -110,8 +109,6 @@ def pieces_of(part: PartScores, model: str) -> list[Piece]:
             continue
         if isinstance(source, ClipPart):
             found += _pieces_of_stored(source, places, model)
-        elif path := getattr(source, "path", None):  # a file of a `ScoreTable`
-            found.append(_whole_file(places, EmbeddingFile.open(*os.path.split(os.path.abspath(path)), model)))
         else:
             found.append(InMemory(places, Rounded.of_table(source.read(EMBEDDING_COLUMNS, ()), model)))
     return found

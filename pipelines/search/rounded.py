@@ -51,8 +51,8 @@ class Rounded(NamedTuple):
         return cls(np.concatenate(rows) if rows else np.empty(0, _row_type(1)))
 
     @classmethod
-    def of_file(cls, path: str, model: str, name: str = "") -> Rounded:
-        """Return those of a local file of `clips/`. `name` has no effect."""
+    def of_file(cls, path: str, model: str) -> Rounded:
+        """Return those of a local file of `clips/`."""
         file = EmbeddingFile.open(*os.path.split(os.path.abspath(path)), model)
         return cls.joined(map(cls.of_batch, file.batches()))
 

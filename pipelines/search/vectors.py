@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 import numpy as np
 
@@ -18,7 +18,6 @@ from curation.dataset.storage import Storage
 from curation.decisions.by_part import Scores, reusable
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.part_scores import PartScores
-from curation.moved import former
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.embedding.scorer import FRAMES
 from pipelines.catalog.tables.tasks import over_parts
@@ -26,8 +25,6 @@ from pipelines.search.embedding_file import MODEL_COLUMNS, count_models, usual_m
 from pipelines.search.index import build_indexes, without_index, worth_indexing
 from pipelines.search.pieces import InFile, InMemory, Piece, pieces_of
 from pipelines.search.rounded import Rounded
-
-__getattr__ = former(__name__, "pipelines._released.vectors")
 
 HIT = np.dtype([("place", np.int64), ("value", np.float32), ("products", np.float32, (FRAMES,))])
 """A clip with its logit or cosine. With a logit, it has the products of its frames with the classifier's weights."""
@@ -42,23 +39,8 @@ _ROUNDING = 1e-4  # a likeness is rounded before it is compared with a cut-off
 _T = TypeVar("_T")
 
 
-class HasFiles(Protocol):
-    """Local files of `clips/`, such as those of a released `ClipTable`."""
-
-    files: list[str]
-
-
-def as_scores(clips: Scores | HasFiles) -> Scores:
-    """Return the clips in the form that a search reads."""
-    if isinstance(clips, Scores):
-        return clips
-    in_memory: Scores = former(__name__, "curation.decisions._released")("ScoreTable")(clips.files, scores=())
-    return in_memory
-
-
-def model_of(scores: Scores | HasFiles) -> str | None:
+def model_of(clips: Scores) -> str | None:
     """Return the model that most clips have an embedding of. Only those can be compared with one another."""
-    clips = as_scores(scores)
 
     def count() -> Counter[str]:
         return sum(map(Counter, clips.map(_count_models, step="counting embeddings")), Counter[str]())

@@ -285,7 +285,8 @@ class Clips:
 
         Args:
             rules: as for `filter`.
-            seen: that decision's rules, if these are an edited copy of them; see `curation.decisions.choices.merged`.
+            seen: that decision's rules, if these are an edited copy of them.
+                Manual choices that were saved since then stay.
         """
         if self._steps:
             raise ValueError("decide applies rules to a whole dataset; for a selection, use .filter(rules).save(name)")

@@ -16,7 +16,6 @@ from curation.decisions.reasons import Bound
 from curation.decisions.score_table import high_column
 from curation.decisions.videos import clips_of_sources
 from curation.fetch.signed_urls import last_segment, names_signed_url
-from curation.moved import former
 from curation.scorers.captions.kinds import clip_caption
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
@@ -25,8 +24,6 @@ from pipelines.search.find import Found, Question
 from pipelines.selection.by_verdict import with_verdict
 from pipelines.selection.conditions import column_of, compared_score, satisfying
 from pipelines.selection.texts import CAPTION_COLUMNS, Text, texts_in
-
-__getattr__ = former(__name__, "pipelines._released.listing")
 
 Search = Callable[[Question, float | None, ClipSet], Found]
 """Given a query, a cut-off instead of its own, and some clips, returns the matches among these."""

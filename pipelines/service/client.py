@@ -110,14 +110,6 @@ class Client:
         path = f"/api/jobs/{_segment(job)}/resume{query}"
         return dict(self._ask("POST", path, json={"changes": list(changes)}, timeout=_CHECK_S))
 
-    def holders(self, job: str) -> list[dict[str, Any]]:
-        """Who still needs a job's dataset (`holders.Holder`)."""
-        return list(self._ask("GET", f"/api/jobs/{_segment(job)}/holders"))
-
-    def delete(self, job: str, despite: Sequence[str] = ()) -> None:
-        """Delete an ended job and its dataset. If it has `holders`, `despite` must have all their ids."""
-        self._ask("DELETE", f"/api/jobs/{_segment(job)}", params={"despite": list(despite)})
-
     def logs(self, job: str) -> str:
         """What a job has printed."""
         return "".join(self._stream(f"/api/jobs/{_segment(job)}/logs"))

@@ -65,10 +65,6 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
         text = yaml.safe_dump(public(jobs.settings(run)), sort_keys=False, allow_unicode=True)
         return PlainTextResponse(text, headers={"Cache-Control": "no-store"})
 
-    @router.get("/service.js")
-    def former_script() -> Response:
-        return RedirectResponse("/service/jobs.js", 308)
-
     @router.get("/service/{name}.js")
     def script(name: str) -> Response:
         if name not in scripts:

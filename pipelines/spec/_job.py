@@ -201,15 +201,13 @@ class Spec(_Section):
             return f"models.roles.{column.role} is {other.implementation.name}"
         return f"models has no {column.role}"
 
-    def scoring_tasks(self, choices: Mapping[str, Choice] | None = None, motion: bool | None = None) -> list[Task]:
-        """The scorers that the job runs. `choices`, `motion`: where clips have what the spec's other models say."""
-        stored = set() if choices is None else given_by(self.scoring_tasks())
-        if self._inputs_unread() or CAPTION in (self._given or {}):
-            stored.add(CAPTION)
-        choices = dict(self.choices() if choices is None else choices)
+    def scoring_tasks(self) -> list[Task]:
+        """The scorers that the job runs."""
+        stored = {CAPTION} if self._inputs_unread() or CAPTION in (self._given or {}) else set()
+        choices = self.choices()
         if "text" in choices:
             choices["text"] = replace(choices["text"], batch=self.scores.text.batch)
-        motion = self.scores.motion != "off" if motion is None else motion
+        motion = self.scores.motion != "off"
         built_in = built_in_scorers(paper_motion=self._has_paper_motion())
         built_in = [each.asking(self.asked_columns()) if isinstance(each, Captions) else each for each in built_in]
         if self.scores.motion == "only":
@@ -251,12 +249,6 @@ class Spec(_Section):
     def notes(self) -> list[str]:
         """What a person who asked for this job may expect and does not get, one line each."""
         return self.models.notes()
-
-    def source_settings(
-        self, choices: Mapping[str, Choice] | None = None, motion: bool | None = None
-    ) -> "SourceSettings":
-        """What `curation.source` needs to know; `choices`, `motion`: of what runs, where that is not all."""
-        return self.settings_for(self.scoring_tasks(choices, motion), self.gate_rules(), self.crop_limit())
 
     def crop_limit(self) -> float | None:
         """The largest `crop_loss` that the job's decision can keep; None if it does not crop."""

@@ -180,8 +180,8 @@ class Models(_Section):
         self.choices()
         return self
 
-    def choices(self, *, needs_flow: bool = True) -> dict[str, Choice]:
-        """The model of every role that is on; `notes` says why others are off. `needs_flow` has no effect."""
+    def choices(self) -> dict[str, Choice]:
+        """The model of every role that is on; `notes` says why others are off."""
         found = self._chosen()
         if not ("caption_spatial" in found or "caption_temporal" in found):  # what is merged
             found.pop("caption_merge", None)

@@ -294,19 +294,3 @@ def _remove_orphans(dataset: Dataset, media: set[str]) -> None:
     delete_files(storage, [f"media/{name}" for name in spent])
     for folder in ("clips", "media", "sources"):
         storage.remove_leftovers(folder)
-
-
-def without_timings(sources: pa.Table) -> pa.Table:
-    """The part of `sources` that two runs of a job agree in."""
-    measured = (*TIMINGS, "by_scorer_s", "file_version", "host")
-    return sources.drop_columns([name for name in measured if name in sources.column_names])
-
-
-def seconds_close(sources: pa.Table) -> bool:
-    """Whether seconds in equal seconds kept and lost, for every source."""
-    lost = [sources[name] for name in ("lost_transition_s", "lost_short_s", "lost_keyframe_s", "lost_error_s")]
-    total = sources["kept_s"]
-    for column in lost:
-        total = pc.add(total, column)
-    gap = pc.max(pc.abs(pc.subtract(total, sources["duration_s"]))).as_py()
-    return gap is None or gap < 1e-6

@@ -27,7 +27,6 @@ from curation.dataset.parts import NAME as PARTS
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED, media_file
 from curation.dataset.storage import Storage
-from curation.moved import former
 from curation.scoring.finished_clip import FinishedClip
 from pipelines.catalog.tables.change import Change, Complete, FileContents, media_of, unchanged
 from pipelines.export.shards.layout import appends
@@ -43,8 +42,6 @@ _WHERE = ("media_file", "media_offset", "thumbnail_offset")
 LOCATION_COLUMNS = ("clip_id", "source_id", *_WHERE, "media_size", "thumbnail_size")
 
 _Rows = list[dict[str, Any]]
-
-__getattr__ = former(__name__, "pipelines._released.packing")
 
 
 def packing(storage: Storage) -> Change:

@@ -209,9 +209,6 @@ class ExportPlan:
         return self.used_s + sum(each.seconds for each in self.left_out)
 
 
-Plan = ExportPlan  # its released name
-
-
 def plan(
     dataset: Dataset,
     decision: str,

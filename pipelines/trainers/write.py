@@ -47,7 +47,6 @@ from pipelines.trainers._owners import Owner, clip_id_of
 from pipelines.trainers._piece_captions import PieceCaptions
 from pipelines.trainers._shared_sizes import Sizing
 from pipelines.trainers.plan import ExportPlan, LeftOut, Planned
-from pipelines.trainers.sizes import Size
 from pipelines.trainers.target import Bucket, Trainer
 from workers.rendering import rendered
 from workers.tasks import each, threads
@@ -79,11 +78,6 @@ class Record:
         """Those that have a clip, the largest and longest first."""
         names = {name.partition("/")[0] for name in self.files}
         return sorted(map(Bucket.named, names), reverse=True)
-
-    @property
-    def sizes(self) -> dict[str, Size]:
-        """Of each clip, by its id."""
-        return {clip_id_of(name): Bucket.named(name.partition("/")[0])[:2] for name in self.files}
 
 
 @dataclass

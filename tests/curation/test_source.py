@@ -11,7 +11,7 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips.clip import Clip
+from curation.clips.clip import EncodedClip
 from curation.clips.cut import cut_clips
 from curation.clips.plan import plan
 from curation.dataset.schema import CLIPS, SOURCES
@@ -330,6 +330,6 @@ def test_of_two_video_streams_the_one_that_players_show_is_taken_and_said(tmp_pa
     said = "holds 2 video streams; the one that players show was taken: number 2, 320x240"
     assert remark(info) == ("several_video_streams", said)
     (clip,) = cut_clips(info, plan(info, []).spans)
-    assert isinstance(clip, Clip)
+    assert isinstance(clip, EncodedClip)
     assert (clip.width, clip.height, clip.frames) == (320, 240, 75)
     assert next(decode(info))[1].width == 320

@@ -2,7 +2,7 @@
 
 import logging
 import weakref
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
@@ -10,13 +10,16 @@ import pyarrow as pa
 import pytest
 from numpy.typing import NDArray
 
-from curation._released.stages import run
-from curation._released.text_stage import TextStage
 from curation.dataset.segment import Segment, write_segment
 from curation.dataset.storage import Storage
 from curation.errors import CannotScore
+from curation.scorers.base import BuiltIn
+from curation.scoring.column import Column
 from curation.scoring.finished_clip import FinishedClip
-from workers._released.segments import score_segments
+from curation.scoring.plan import Task
+from curation.scoring.scorer import ClipInput
+from tests.curation.scorers.loaded_models import text_scorer
+from workers.scoring import ScorerActor
 from workers.wire import message, messages, pack, unpack
 from workers.writer import WriterActor
 
@@ -111,7 +114,7 @@ class _Dark:
 def test_text_is_scored_in_batches_across_clips_and_gated_clips_are_left_alone() -> None:
     detector = _Dark()
     scored = segment()
-    run(TextStage(detector, batch=4), scored.clips)
+    text_scorer(detector, batch=4).run(scored.clips)
     assert detector.calls == [4, 2]
     for clip in scored.clips[:2]:
         assert clip.row["text_area"] == pytest.approx([0.5] * 3)
@@ -124,31 +127,34 @@ def test_text_is_scored_in_batches_across_clips_and_gated_clips_are_left_alone()
 def test_a_clip_that_cannot_be_scored_does_not_cost_the_others_their_score() -> None:
     mixed = segment()
     mixed.clips[0].frames[1] = np.zeros_like(mixed.clips[0].frames[1])
-    run(TextStage(_Dark()), mixed.clips)
+    text_scorer(_Dark()).run(mixed.clips)
     assert mixed.clips[0].row["text_area_error"] == mixed.clips[0].row["watermark_error"] == "black"
     assert "text_area" not in mixed.clips[0].row
     assert len(mixed.clips[1].row["text_area"]) == 3
 
 
-class _Fragile:
-    """A stage that breaks off half way where a clip is 1001 bytes long, and warns of every call."""
+class _Fragile(BuiltIn):
+    """Breaks where a clip is 1001 bytes long, and warns of every call."""
 
-    models: Mapping[str, str] = {"nsfw": "fragile"}
+    stage, frames = "images", None
+    columns = (Column("nsfw", "per_frame"),)
 
-    def apply(self, clips: Sequence[FinishedClip]) -> None:
+    def model(self, column: Column) -> str:
+        return "fragile"
+
+    def score(self, clips: Sequence[ClipInput]) -> list[list[float]]:
         logging.getLogger("curation.scoring.batching").warning("called with %d", len(clips))
-        for clip in clips:
-            clip.row["nsfw_model"] = "fragile"
-            if len(clip.data) == 1001:
-                raise ZeroDivisionError("a bug")
-            clip.row["nsfw"] = [0.5]
+        if any(len(clip.data) == 1001 for clip in clips):
+            raise ZeroDivisionError("a bug")
+        return [[0.5] for _ in clips]
 
 
 def test_an_exception_is_the_reason_of_its_clip_alone_and_frames_go_when_nothing_needs_them() -> None:
     sent = segment()
     note = {"source_id": sent.source_id, "index": 4}
     block = pa.concat_tables([message("segment", "x", note, pack(sent)), message("report", "x", {"row": {}})])
-    kept = score_segments(block, _Fragile(), "images_s", key_frames=True, small_frames=False)
+    tasks = [Task(_Fragile(), _Fragile.columns, {})]
+    kept = ScorerActor(tasks, key_frames=True)(block)
     (_, _, answer, clips), (kind, *_) = messages(kept)
     assert kind == "report"
     assert clips is not None
@@ -162,7 +168,7 @@ def test_an_exception_is_the_reason_of_its_clip_alone_and_frames_go_when_nothing
     assert answer["warnings"] == ["called with 2", "called with 1", "called with 1"]
     assert len(scored[0].frames) == 3
     assert scored[0].small is None
-    dropped = score_segments(block, _Fragile(), "images_s", key_frames=False, small_frames=True)
+    dropped = ScorerActor(tasks, small_frames=True)(block)
     clips = messages(dropped)[0][3]
     assert clips is not None
     first = unpack(sent.source_id, 4, clips).clips[0]

@@ -8,10 +8,10 @@ import pytest
 
 from curation.source import SourceSettings
 from pipelines.catalog.dataset import Dataset
-from pipelines.inputs.sources import find_sources
 from pipelines.inputs.survey import gather, survey
 from pipelines.store.commit import Committer
 from tests.media import Shot, make_film
+from tests.pipelines.inputs.found_sources import find_sources
 from workers.source import SourceActor
 from workers.wire import messages
 

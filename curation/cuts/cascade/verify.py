@@ -11,13 +11,11 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.cuts.cascade import judge
 from curation.cuts.cascade.judge import Transition
 from curation.cuts.pairs import HEIGHT, WIDTH
 
 WEIGHTS = Path(__file__).with_name("verify.npz")
 PICTURES = 8
-SHOT_FRAMES = 12  # that `hard_cut` needs on each side
 STRIDES = (1, 2, 1, 2, 2)  # of the convolutions after the first
 _LUMA = HEIGHT * WIDTH
 _LONG_FRAMES, _CERTAIN = 10, 0.9
@@ -118,9 +116,3 @@ def published() -> Verifier:
     """The network as it comes with this package."""
     with np.load(WEIGHTS) as weights:
         return Verifier(dict(weights))
-
-
-def hard_cut(thumbs: np.ndarray, at: int) -> float:
-    """The confidence of both networks that a hard cut lies before this one of a few thumbs (N, THUMB_BYTES)."""
-    proposed = [each for each in judge.published().transitions(thumbs) if each.start == each.end == at]
-    return max((each.probability for each in published().verified(thumbs, proposed)), default=0.0)

@@ -9,7 +9,6 @@ The head works on L2-normalised embeddings of the CLIP model that it was trained
 exist for ViT-B/32, B/16 and L/14, the MLP for L/14. Contract of an aesthetic model:
 
     name, takes ("embeddings" here, "frames" for `curation.scorers.niqe.measure`)
-    score_name      the score that it gives, as `curation.dataset.schema` calls it: what is not the paper's has its own
     score(embeddings (N, d)) -> (N,) float32; raises CannotScore
 """
 
@@ -35,7 +34,6 @@ class LaionAesthetic:
     """
 
     takes = "embeddings"
-    score_name = "aesthetic"
 
     def __init__(self, *, weights: Sequence[Path], device: str = "cpu", name: str | None = None) -> None:
         path = weights[0]

@@ -233,10 +233,6 @@ class ChatClient:
             faults, self._faults = self._faults, {}
         return faults
 
-    def take_unreachable(self) -> list[str]:
-        """Return those of several servers that a request has not reached since the last call."""
-        return [url for url, reason in self.take_faults().items() if reason.startswith("server_unreachable")]
-
     def _blame(self, attempts: Attempts, succeeded: str | None) -> None:
         with self._routing:
             for failure in attempts.failures:

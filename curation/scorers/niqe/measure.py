@@ -31,7 +31,6 @@ class LiveNiqe:
 
     name = "live_niqe"
     takes = "frames"
-    score_name = "niqe"
     frame_short_side_px = 480
 
     def __init__(self, *, weights: Sequence[Path] | None = None, device: str = "cpu") -> None:

@@ -42,15 +42,14 @@ class SourceLayout:
     picture: Box
     shared: Edges | None
     frames: Luma | None = None
-    has_cuts: bool = False  # for released programs
 
 
-def source_layout(frames: Luma, has_cuts: bool = False) -> SourceLayout | None:
+def source_layout(frames: Luma) -> SourceLayout | None:
     """From frames spread over the source; None without any."""
     if not len(frames):
         return None
     different = most_different(frames)
-    return SourceLayout(inside_bars(different), shared_edges(different), different, has_cuts)
+    return SourceLayout(inside_bars(different), shared_edges(different), different)
 
 
 @dataclass(frozen=True)
@@ -162,18 +161,9 @@ class OverlaySearch:
         return kinds
 
     def look(
-        self,
-        frames: Luma,
-        shared: Edges | None,
-        box: Box,
-        numbers: Sequence[int],
-        source_frames: Luma | None = None,
-        fixed: Sequence[Region] = (),
+        self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]
     ) -> tuple[Prediction, list[Region]]:
-        """Return what the network sees in this part of the frames with these numbers, and its regions.
-
-        `source_frames` and `fixed` are accepted for released programs, and have no effect.
-        """
+        """Return what the network sees in this part of the frames with these numbers, and its regions."""
         seen = self._predict(frames, shared, box, numbers)
         return seen, find_regions(seen.overlay, frames[list(numbers)], shared, box, self._find_text)
 

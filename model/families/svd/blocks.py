@@ -22,9 +22,9 @@ def blocks_of(network: VideoUNet, *, images_only: bool = False) -> Blocks:
     )
 
 
-def checkpoint_blocks(network: VideoUNet, mode: str, count: int | None = None) -> None:
-    """Recompute residual blocks and transformers, spatial and temporal, in the backward pass: all, or `count`."""
-    recompute(blocks_of(network), mode, count)
+def checkpoint_blocks(network: VideoUNet, mode: str) -> None:
+    """Recompute residual blocks and transformers, spatial and temporal, in the backward pass."""
+    recompute(blocks_of(network), mode, None)
 
 
 def blocks_to_recompute(network: VideoUNet) -> list[nn.Module]:

@@ -66,16 +66,14 @@ def step_flops(config: UNetConfig, shape: Shape, trained_share: float = 1.0) -> 
     return (2 + trained_share) * shape.batch * forward_flops(config, replace(shape, batch=1))
 
 
-def activation_bytes(config: UNetConfig, shape: Shape, compute: ComputeConfig) -> ActivationBytes:
+def activation_bytes(
+    config: UNetConfig, shape: Shape, compute: ComputeConfig, adapted: str | None = None
+) -> ActivationBytes:
     """Bytes kept from forward to backward with the run's own checkpointing, and by the largest recomputed block.
 
     Counts the storages that autograd saves, each once, parameters not. Workspace of kernels comes on top.
+    One sample is counted, once: the bytes grow in proportion to the batch.
     """
-    return _activations(config, shape, compute, None)
-
-
-def _activations(config: UNetConfig, shape: Shape, compute: ComputeConfig, adapted: str | None) -> ActivationBytes:
-    """One sample is counted, once: the bytes grow in proportion to the batch."""
     one = _counted(config, replace(shape, batch=1), compute.precision, compute.checkpointing, adapted)
     kept, largest = one.kept, one.largest_recompute
     if (blocks := compute.checkpointed_blocks) is not None:
@@ -175,7 +173,7 @@ def estimate_memory(
     sharded = ranks > 1 or compute.precision == "bf16"
     sizes = network_sizes(config, sharded and shape.frames == 1)
     states, gathered = weight_memory(sizes, compute, ranks, trained_share=trained_share, ema=ema, lora=lora)
-    counted = _activations(config, shape, compute, adapted if lora else None)
+    counted = activation_bytes(config, shape, compute, adapted if lora else None)
     return MemoryEstimate(
         frozen=frozen,
         states=states,

@@ -12,7 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from curation.moved import former
 from curation.plural import agreeing, plural
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import retry
@@ -31,7 +30,6 @@ from model.training.checkpoints.publish import publish
 from model.training.family import family_class
 from model.training.run_file.config import StageConfig, TrainConfig
 
-__getattr__ = former(__name__, "model.families.svd.family")
 log = logging.getLogger("clipmill.train")
 MODEL, LORA = "model", "lora"
 UNFINISHED = ".unfinished"

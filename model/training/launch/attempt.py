@@ -137,10 +137,6 @@ class Attempt:
         """Return those of the present stage, on the first rank."""
         return [] if self.history is None else self.history.interruptions_of(self._reached.stage)
 
-    def memory_faults(self, stage: int) -> int:
-        """Return how often earlier attempts ran out of memory in a stage's steps. A collective operation."""
-        return on_first_rank(lambda: self.history.memory_faults(stage) if self.history else 0, self._ranks.control)
-
     def note_layout(self, layout: Footprint) -> None:
         """Note the layout of the stage that is about to begin."""
         if self.history is not None:

@@ -174,10 +174,6 @@ class History:
             failures += record.outcome == "failed"
         return failures
 
-    def memory_faults(self, stage: int) -> int:
-        """Count how often the newest launch has run out of memory in the steps of a stage."""
-        return len(self._out_of_memory(stage))
-
     def failed_layout(self, stage: int) -> Footprint | None:
         """Return the layout with which the newest launch last ran out of memory in the steps of a stage."""
         failed = self._out_of_memory(stage)

@@ -12,7 +12,6 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.moved import former
 from curation.runs.files import BATCHES, batches_file
 from curation.url_secrets import without_secrets
 from model.training.launch.batch_clips import BatchClip
@@ -59,6 +58,3 @@ class BatchLog:
 def _rounded(values: np.ndarray) -> list[float | None]:
     """JSON has no number for what is not finite."""
     return [float(f"{value:.4g}") if math.isfinite(value) else None for value in values.tolist()]
-
-
-__getattr__ = former(__name__, "model.training.launch.batch_clips")

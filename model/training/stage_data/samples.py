@@ -89,10 +89,6 @@ class StageData:
         """The shapes of its batches: those that have samples."""
         return [shape.source.bucket for shape in self.shapes]
 
-    def fingerprint_like(self, stored: str | None) -> str:
-        """The fingerprint to compare a stored one with, see `SampleTable.fingerprint`."""
-        return self.fingerprint if stored == self.fingerprint else self.shards.fingerprint(stored)
-
     @cached_property
     def settings(self) -> dict[str, Any]:
         """What a checkpoint records of the data."""
@@ -404,8 +400,3 @@ def motion_map(data: StageData, known: MotionBuckets | None) -> MotionBuckets:
         return MotionBuckets.of_quantiles(*data.table.motion_quantiles())
     except ValueError:
         return DEFAULT
-
-
-def data_fingerprint(data: DataConfig, stage: StageConfig, like: str | None = None) -> str:
-    """The same as `StageData.fingerprint_like`. Raises DataError."""
-    return StageShards.open(data, stage).fingerprint(like)

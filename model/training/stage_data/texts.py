@@ -41,12 +41,12 @@ def stage_texts(data: StageData, also: Sequence[Selection] = ()) -> Iterator[tup
                     yield from ((row["key"], caption) for caption in captions)
 
 
-def most_texts(data: StageData, also: Sequence[Selection] = ()) -> int:
+def most_texts(data: StageData) -> int:
     """Return an upper limit of how many texts `stage_texts` yields. It reads no caption and no shard's index."""
     if data.dataset.only_caption:
         return 2
     count = 1
-    for selection in _selections(data, also):
+    for selection in _selections(data, ()):
         most_of_a_sample = 1
         for _, block in selection.table.blocks(["labels"]):
             for kinds in block.groups["labels"].values["captions"].unique().to_pylist():

@@ -34,12 +34,10 @@ from curation.decisions import decide as decisions
 from curation.decisions import presets
 from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, merged
-from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
 from curation.decisions.score_table import text
 from curation.decisions.split import COLUMN
-from curation.moved import former
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, VERSION, PartedRows, fraction_of, write_parts
 from pipelines.catalog.decisions._parts import DecisionPart as DecisionPart
@@ -48,8 +46,6 @@ from pipelines.catalog.decisions.splits import with_split
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.tables.local_files import local_file
 from pipelines.catalog.transaction import transaction
-
-__getattr__ = former(__name__, "pipelines._released.opening")
 
 _RECORD = b"clipmill_decision"  # key of the Parquet file's metadata
 
@@ -225,7 +221,7 @@ def write_decision(
 
 def save(dataset: Dataset, scores: Scores, bounds: Sequence[Bound], name: str) -> dict[str, Any]:
     """Save what bounds say of every clip. Returns the record. The caller is in a transaction."""
-    if isinstance(scores, PartScores) or not is_large(dataset):  # a released table is its own only part
+    if not is_large(dataset):
         schema, rows = decided_rows(scores, bounds)
     else:
         schema, rows = MANIFEST, iter(pa.Table.from_pylist(write_parts(scores, bounds), MANIFEST).to_batches())

@@ -10,11 +10,8 @@ import pyarrow.compute as pc
 
 from curation.dataset.segment import parquet_bytes
 from curation.decisions.rules import RulesError
-from curation.moved import former
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.journal import Edits
-
-__getattr__ = former(__name__, "pipelines.choices.sets")
 
 SET: pa.Schema = pa.schema(
     [

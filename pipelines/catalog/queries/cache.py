@@ -7,13 +7,10 @@ from pathlib import Path
 from typing import Any
 
 from curation.dataset.store_cache import as_listed
-from curation.moved import former
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.queries.stamps import current_files
 from pipelines.catalog.rows.journal import Edits
-
-__getattr__ = former(__name__, "pipelines._released.sample")
 
 
 class Catalog:
@@ -41,7 +38,7 @@ class Catalog:
             known = self._snapshot
             # Without any file, the stamps do not tell an empty dataset from a deleted one.
             if known is None or not known.files or known.files != current_files(self.dataset, self.edits):
-                known = self._snapshot = Snapshot(self.dataset, self.edits, self.lock)
+                known = self._snapshot = Snapshot(self.dataset, self.edits)
             return known
 
     def close(self) -> None:

@@ -9,13 +9,10 @@ import pyarrow as pa
 from curation.dataset.column_reader import without_halves
 from curation.decisions.columns import DERIVED
 from curation.decisions.score_columns import nullable
-from curation.moved import former
 from curation.scorers.captions.kinds import EDITED
 from curation.scorers.transcript import words
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import TAGS
-
-__getattr__ = former(__name__, "pipelines._released.listing")
 
 _MANUAL = pa.schema([(EDITED, pa.string()), (words.EDITED, pa.string()), (TAGS, pa.list_(pa.string()))])
 _LARGE = ("embedding", "fingerprint", "copy_signature")

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import threading
 import weakref
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
@@ -16,12 +16,10 @@ import numpy as np
 import pyarrow as pa
 
 from pipelines.catalog.dataset import Dataset, check_is_dataset
-from pipelines.catalog.decisions.sets import read_set
-from pipelines.catalog.queries.local_tables import ClipTable, LocalTables, join_edits
+from pipelines.catalog.queries.local_tables import LocalTables, join_edits
 from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.queries.stamps import CORRECTIONS, current_files
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.rows.parts import clip_parts
 
 _T = TypeVar("_T")
 
@@ -29,20 +27,10 @@ _T = TypeVar("_T")
 class Snapshot:
     """The clips and sources as of its creation. Every query goes through `parts`, from any thread."""
 
-    def __init__(
-        self,
-        dataset: Dataset,
-        edits: Edits | None = None,
-        lock: threading.RLock | None = None,
-        sample: Dataset | None = None,
-    ) -> None:
-        """Raises DatasetError if there is no such dataset; each view raises SchemaError if the tables cannot be read.
-
-        `lock` and `sample`, a dataset with some of the rows, are for the views of released programs.
-        """
-        self.dataset, self.sample = dataset, sample
+    def __init__(self, dataset: Dataset, edits: Edits | None = None) -> None:
+        """Raises DatasetError if there is no such dataset; `parts` raises SchemaError if the tables cannot be read."""
+        self.dataset = dataset
         self.edits = edits or Edits(dataset)
-        self.lock = lock or threading.RLock()
         self.files = current_files(dataset, self.edits)
         check_is_dataset(dataset)
         self._kept: dict[str, Any] = {}
@@ -81,43 +69,6 @@ class Snapshot:
     def connect(self, places: np.ndarray | None = None) -> duckdb.DuckDBPyConnection:
         """A new connection whose relation `clips` has these rows, by default all. Where captions or transcripts were
         edited, it has the column `caption_edited` or `transcript_edited`."""
-        con = self.read_table().con
+        con = self.once("local tables", lambda: LocalTables(self.dataset, self.parts.clip_files)).connect()
         join_edits(con, (self.edits.refresh().captions(), self.edits.transcripts()), places)
         return con
-
-    def read_table(self) -> ClipTable:
-        """A table with a connection of its own."""
-        return self._local_tables.clip_table()
-
-    @property
-    def _local_tables(self) -> LocalTables:
-        def copy() -> LocalTables:
-            return LocalTables(
-                self.dataset, clip_parts(self.sample, self.edits) if self.sample else self.parts.clip_files
-            )
-
-        return self.once("local tables", copy)
-
-    # --- for released programs: all clips in a `ScoreTable`, with one connection that needs `lock` ---
-
-    @property
-    def scores(self) -> Any:
-        """The scores, each read when a rule or query first names it."""
-        return self.once("scores", partial(self.read_scores, only=()))
-
-    @property
-    def all_scores(self) -> Any:
-        """The same with every score read."""
-        self._kept["scores"] = scores = self.once("all scores", self.read_scores)
-        return scores
-
-    @property
-    def table(self) -> Any:
-        """The clips without their scores."""
-        return self.scores if "scores" in self._kept else self.once("table", self.read_table)
-
-    def read_scores(self, only: Collection[str] | None = None) -> Any:
-        """A table that is not kept, with the built-in scores named in `only` read, by default with all scores."""
-        table = self._local_tables.score_table(only, self.sample.sources() if self.sample else None)
-        table.sets = partial(read_set, self.dataset, edits=self.edits)
-        return table

@@ -173,11 +173,6 @@ def without_code(state: str) -> str:
     return state.partition(".")[0]
 
 
-def reused(storage: Storage, state: str, call: Call, compute: Callable[[], Any]) -> Any:
-    """The stored result of a call, or else that of `compute`, which is stored if the dataset can be written to."""
-    return PartCache(storage.uri, state, stores=True).reused(call, compute)
-
-
 def sweep(storage: Storage, states: Collection[str] = ()) -> None:
     """Delete the entries of all other states, those of installs that are not used any more, and leftovers."""
     with suppress(OSError):

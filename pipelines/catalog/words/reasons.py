@@ -13,7 +13,6 @@ from curation.decisions.columns import BUILT_IN
 from curation.decisions.masking import OVERLAYS
 from curation.decisions.sampling_rules import BALANCE
 from curation.fetch.member import file_name
-from curation.moved import former
 from curation.scoring.column import Words
 from curation.url_secrets import without_secrets
 
@@ -27,9 +26,6 @@ _WITHOUT_SCORE = {
     f"{OVERLAYS} label": "overlay masks",
 }
 _SIDES = {"below": "low", "above": "high", "label": "excluded"}  # the field of `Words` for each end of a reason
-
-
-__getattr__ = former(__name__, "pipelines.catalog.words.filters")
 
 
 def _declared(name: str, known: Sequence[Score]) -> Words:

@@ -41,7 +41,7 @@ def _is_own(storage: Storage, media_file: str) -> bool:
     return not is_in_part(media_file) and storage.exists(f"media/{media_file}")
 
 
-def moved_out(storage: Storage, clips: pa.Table, files: Collection[str], show: Show = lambda step: None) -> pa.Table:
+def moved_out(storage: Storage, clips: pa.Table, files: Collection[str]) -> pa.Table:
     """These rows of `clips/`, with the clips that lie in one of `files` copied into new tars."""
     there = {name for name in media_of(clips).intersection(files) if _is_own(storage, name)}
     if not there:
@@ -51,8 +51,7 @@ def moved_out(storage: Storage, clips: pa.Table, files: Collection[str], show: S
     for row in rows:
         if row["media_file"] in there:
             by_file.setdefault(row["media_file"], []).append(row)
-    for number, some in enumerate(by_file.values(), start=1):
-        show(f"rewriting media file {number} of {len(by_file)}")
+    for some in by_file.values():
         copy_to_new_tar(storage, some)
     return with_new_locations(clips, rows)
 

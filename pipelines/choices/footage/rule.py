@@ -209,6 +209,3 @@ def _transcript(choices: Sequence[Choice], clip: PlacedClip) -> str | None:
 
 def _recognised(clip: PlacedClip, span: Span) -> list[str]:
     return [words_between(row, *((pts - row["start_pts"]) * row["time_base"] for pts in span)) for row in clip.stored]
-
-
-Clip = PlacedClip  # its released name

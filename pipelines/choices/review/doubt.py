@@ -15,10 +15,7 @@ from curation.decisions.decide import Marked
 from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.score_table import high_column, low_column
-from curation.moved import former
 from pipelines.catalog.words.reasons import reason_words
-
-__getattr__ = former(__name__, "pipelines._released.listing")
 
 _SCORES = ("overlay_area", "continuity", "text_area", "frame_drift", "crop_loss", "trim_loss")
 # Of a kept clip. Each cue is from 0 to 1.

@@ -95,12 +95,8 @@ class Queue:
         ]
         return [place for _, place in sorted(found, key=lambda pair: -pair[0])[:count]]
 
-    def cue(self, place: int) -> str:
-        """Return why a kept clip is in doubt. A dropped one has its reasons instead."""
-        return self.cues([place])[0]
-
     def cues(self, places: Sequence[int]) -> list[str]:
-        """Return the `cue` of each of these clips."""
+        """Return why each of these kept clips is in doubt. A dropped one has its reasons instead."""
         if not places:
             return []
         asked = (np.asarray(places, np.int64), _cues, self._reasons, self._evidence)
@@ -120,19 +116,13 @@ class Queue:
         values = {(_KEPT if place in self.clips.keeps else _DROPPED, key): "" for key, place in waiting}
         return self._edits.commit("confirm verdicts", lambda: values)
 
-    def __getattr__(self, name: str) -> np.ndarray:
-        """Released programs read each of `clips` as an attribute with a boolean for every clip."""
-        if name.removeprefix("is_") not in QueueClips._fields:
-            raise AttributeError(name)
-        return np.asarray(getattr(self.clips, name.removeprefix("is_")).where)
-
 
 def _doubts(part: PartScores, found: Sequence[Reason], evidence: Evidence) -> tuple[np.ndarray, Doubts]:
     """Return which clips the filters keep, and the doubts about that."""
 
     def compute(_: list[int]) -> list[tuple[np.ndarray, Doubts]]:
         made = masks(part, found)
-        marks = Marked(tuple(found), made, keeps_of(found, made), "")
+        marks = Marked(tuple(found), made, keeps_of(found, made))
         return [(marks.keeps, doubts_in(part, evidence, marks, video_numbers(part)))]
 
     result: tuple[np.ndarray, Doubts] = part.results.columns([digest_of("doubts", found, evidence)], compute)[0]

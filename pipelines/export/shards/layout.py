@@ -58,15 +58,10 @@ def shard_numbers(storage: Storage, folder: str) -> list[int]:
     return [int(name.partition(".")[0]) for name in storage.list(folder) if re.fullmatch(r"\d+\.index\.parquet", name)]
 
 
-def placed(storage: Storage, folder: str, append: bool) -> pa.Table:
-    """`clip_id` and `shard` of the clips that are to stay where they are."""
-    return placed_among(storage, folder, shard_numbers(storage, folder) if append else [])
-
-
 def placed_among(
     storage: Storage, folder: str, shards: Sequence[int], clip_ids: pa.ChunkedArray | None = None
 ) -> pa.Table:
-    """`placed` of these shards, for these clips or for all."""
+    """`clip_id` and `shard` of the clips that are to stay in these shards: of these clips, or of all."""
 
     def read(name: str) -> pa.Table:
         data = arrow_file(storage.read(f"{folder}/{name}"))

@@ -58,7 +58,6 @@ from curation.decisions.crop import limit_of, masks_overlays, repairs_of
 from curation.decisions.rules import read_share
 from curation.decisions.sampling_rules import SPLIT
 from curation.decisions.split import SPLITS, VALIDATION
-from curation.moved import former
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.decisions.files import check_name, read_decision
 from pipelines.catalog.outputs import as_owner_of_export, removals
@@ -76,8 +75,6 @@ from pipelines.export.shards.named_versions import verify_versions
 from pipelines.export.shards.summary import write_summary
 from pipelines.export.shards.video_format import FORMAT, chosen_format, codec_warnings
 from workers.tasks import each
-
-__getattr__ = former(__name__, "pipelines._released.kept_clips")
 
 ERRORS: pa.Schema = pa.schema(
     [

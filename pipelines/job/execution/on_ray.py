@@ -32,8 +32,7 @@ from pipelines.job.execution._reconciler import IDLE_S, Reconciler
 from pipelines.job.execution._startup import Startup
 from pipelines.job.execution.executor import Event, Outcome, Stage
 from pipelines.job.execution.health import Failure, Health, doubt_about
-from pipelines.job.resources.demands import demand_of, gpus_placed_by_ray
-from pipelines.job.resources.nodes import total
+from pipelines.job.resources.demands import demand_of
 from pipelines.job.resources.share import Claim, Share
 from pipelines.report.usage import Usage
 from workers import watchdog
@@ -69,14 +68,13 @@ class RayExecutor:
         observe: Callable[[str, int, float], None] = lambda *_: None,
         ledger: Any = None,
         *,
-        gpus: Any = None,
         spreads: bool = False,
     ) -> None:
         """Prepare the pools. Their actors start with the first `wait`.
 
         Args:
             items: how many there will be, at most.
-            cpus, gpus: its share, unless `negotiate` is replaced. `gpus` is a `GpuShare` of release 0.6.
+            cpus: its share, unless `negotiate` is replaced.
             observe: is told each stage's name, the length of its queue and its GPUs, every two seconds.
             ledger: a `workers.ledger.Ledger`, if the caller has one.
             spreads: other executors of the job use the same nodes.
@@ -108,7 +106,7 @@ class RayExecutor:
         self._opinions = Opinions(self._pools, self._health, self._reconciler.gpus)
         self._meter, self.usage = Meter(self._pools, self._reconciler, self._health), Usage()
         self._looked_at, self._gpu_nodes, self.capacity = -math.inf, set[str](), 1
-        self.negotiate: Callable[[Claim], Grant] = partial(self._fixed_grant, cpus or math.inf, gpus)
+        self.negotiate: Callable[[Claim], Grant] = lambda _: Grant(Share(cpus or math.inf))
         self.expect(items)
 
     def expect(self, items: int) -> None:
@@ -160,12 +158,6 @@ class RayExecutor:
     def _writes(self, actor: Actor) -> bool:
         """Readers do too: they save the steps of long videos."""
         return actor.pool in (self._pools[0], self._pools[-1])
-
-    def _fixed_grant(self, cpus: float, gpus: Any, claim: Claim) -> Grant:
-        if gpus is None:
-            return Grant(Share(cpus))
-        by_ray = gpus_placed_by_ray([pool.stage.pool for pool in self._pools])
-        return Grant(Share(cpus, by_ray + gpus.most(total(node.resources for node in view.live_nodes()))))
 
     def _look(self) -> None:
         """Look at the cluster, and bring the actors in line with it."""

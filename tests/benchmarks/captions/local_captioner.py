@@ -13,18 +13,18 @@ import functools
 import json
 import time
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import av
 import numpy as np
 import torch
 
-from curation._released.model_stages import CaptionStage
 from curation.scorers.captions.local import finished, question
+from curation.scoring.finished_clip import FinishedClip
 from curation.weights.compat import ensure_torchvision
 from curation.weights.registry import choose, load
 from tests.benchmarks.harness import new_parser, timed
+from tests.curation.scorers.loaded_models import Scorers
 
 MODEL = "HuggingFaceTB/SmolVLM2-500M-Video-Instruct"
 CLIPS, BATCH = 40, 8
@@ -93,10 +93,10 @@ class Benchmark:
 
     def _captioned(self, videos: list[Path]) -> tuple[list[dict[str, Any]], float]:
         """Rows, and CPU seconds a clip for both captions together."""
-        clips = [SimpleNamespace(row={}, frames=self._frames(video), data=b"") for video in videos]
+        clips = [FinishedClip({"duration_s": 2.0}, b"", b"", self._frames(video)) for video in videos]
         stage = our_stage()
         with timed() as cost:
-            stage.apply(clips)
+            stage.run(clips)
         return [clip.row for clip in clips], cost.cpu_s / len(clips)
 
     def _frames(self, video: Path) -> list[np.ndarray]:
@@ -128,9 +128,9 @@ class Benchmark:
 
 
 @functools.cache
-def our_stage() -> CaptionStage:
+def our_stage() -> Scorers:
     choices = choose("off", {f"caption_{kind}": {"implementation": "smolvlm2_500m"} for kind in KINDS})
-    return CaptionStage(**{kind: load(choices[f"caption_{kind}"]) for kind in KINDS})
+    return Scorers(**{role: load(choice) for role, choice in choices.items()})
 
 
 @functools.cache

@@ -21,7 +21,7 @@ class Clean:
 
     def __init__(self) -> None:
         spec = parse_spec({"input": {"uris": ["."]}, "decision": {"crop": "auto"}}, "the benchmark")
-        self._source = SourceStage(spec.source_settings())
+        self._source = SourceStage(spec.settings_for(spec.scoring_tasks(), spec.gate_rules(), spec.crop_limit()))
         (text,) = (task for task in spec.scoring_tasks() if task.stage == "text")
         self._text = in_this_process(text, Context(), {})
         rules = {name: rule for name, rule in presets.read("clean")["rules"].items() if name != COPIES}

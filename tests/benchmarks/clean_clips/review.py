@@ -20,6 +20,7 @@ import pyarrow as pa
 import clipmill
 from curation.clips.delivery import COLUMNS, MAX_LOSS, plan_delivery
 from curation.decisions.choices import with_changes
+from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import resolve
 from curation.decisions.rules import parse_rules
 from pipelines.catalog.decisions.audit import random_order
@@ -67,7 +68,8 @@ class Review:
         self._read()
         self.labelled = np.array([each.is_labelled for each in self.truths])
         self.usable = np.array([each.is_usable for each in self.truths]) & self.labelled
-        self.wanted = self.usable & (self.clean | ~self.queue().keeps)  # dropping a flawed kept clip corrects it
+        # Dropping a flawed kept clip corrects it.
+        self.wanted = self.usable & (self.clean | ~self.queue().clips.keeps.where)
 
     def _read(self) -> None:
         self.rows = self.clips.to_arrow(["clip_id", "source_uri", "start_s", *COLUMNS]).to_pylist()
@@ -76,14 +78,14 @@ class Review:
 
     def queue(self) -> Queue:
         now = self.clips.catalog.now()
-        queue = Queue(now.scores, now.edits, resolve(now.scores, with_changes(self.rules, self.choices)))
-        queue.waiting &= self.labelled
+        queue = Queue(now.parts, now.edits, resolve(now.parts, with_changes(self.rules, self.choices)))
+        queue.clips = queue.clips._replace(waiting=queue.clips.waiting & ClipSet.of(self.labelled))
         return queue
 
     def state(self) -> tuple[np.ndarray, np.ndarray]:
         """Return which labelled clips are kept, and which have a wrong verdict."""
         queue = self.queue()
-        kept = (queue.keeps != queue.wrong) & self.labelled
+        kept = (queue.clips.keeps.where != queue.clips.wrong.where) & self.labelled
         return kept, np.where(kept, ~self.clean, self.wanted)
 
     def answers(self, *, learns: bool, draws_boxes: bool) -> Iterator[int]:
@@ -91,7 +93,7 @@ class Review:
         shown = self.queue().next(2 * SCREEN)
         for number, place in enumerate(shown, start=1):
             queue, clip_id, boxes = self.queue(), self.rows[place]["clip_id"], self.truths[place].boxes
-            if draws_boxes and queue.keeps[place] and 0 < BOX_COST * len(boxes) <= len(queue.similar(place)):
+            if draws_boxes and place in queue.clips.keeps and 0 < BOX_COST * len(boxes) <= len(queue.similar(place)):
                 for box in boxes:
                     yield BOX_COST
                     self.clips.where(f"clip_id={clip_id}").mark_overlay(box, whole_videos=True)

@@ -4,7 +4,7 @@
     python -m tests.benchmarks.clusters.many_sources --sources 300000 --coordinators 2
 
 For a CSV and a Parquet list: `prepare` (the list is read), the survey (what is done is left out) and the committer, for
-a new job and for one of which nine tenths are done, then all rounds are handed out. Nothing is decoded: the sources
+a new job and for one of which nine tenths are done, then all sources are handed out. Nothing is decoded: the sources
 need not exist. Each case runs in a process of its own; seconds are CPU time, and the peak of its memory includes
 Python and its libraries.
 
@@ -87,12 +87,11 @@ def work(path: Path, out: Path, answers: "SimpleQueue[str]") -> None:
     lap("survey")
     Committer(dataset)
     lap("committer")
-    rounds = found.rounds(spec.resources.round, without=())
-    next(rounds)
+    todo = found.todo()
+    next(todo)
     started = sum(times.values()) + time.process_time() - began
-    left = max(0, found.pending - spec.resources.round)
-    assert sum(map(len, rounds)) == left
-    lap("rounds")
+    assert sum(1 for _ in todo) == found.pending - 1
+    lap("todo")
     peak = 1024 * peak_gib()
     parts = ", ".join(f"{name} {seconds:.1f}" for name, seconds in times.items())
     answers.put(f"{found.pending} of {found.sources} pending: starts after {started:.1f} s ({parts}), {peak:.0f} MiB")

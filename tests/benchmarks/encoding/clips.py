@@ -14,7 +14,7 @@ from typing import Any
 import click
 import numpy as np
 
-from curation.clips.clip import MODES, Clip
+from curation.clips.clip import MODES, EncodedClip
 from curation.clips.cut import cut_clips
 from curation.clips.encode import X264_OPTIONS, X264_PARAMS
 from curation.clips.plan import Plan, plan
@@ -96,7 +96,7 @@ def yields_and_speed(folder: Path, seconds: int) -> None:
             copied, size = 0.0, 0
             with timed() as cost:
                 for clip in cut_clips(info, planned.spans, mode=mode):
-                    assert isinstance(clip, Clip), clip
+                    assert isinstance(clip, EncodedClip), clip
                     copied, size = copied + clip.copied_s, size + len(clip.data)
             print(_row(mode, info, planned, cost, peer, copied, size))
 

@@ -12,13 +12,13 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from curation._released.retime import retimed
 from curation.clips._even_motion import interpolate
 from curation.clips.clip import Stretch
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from pipelines.trainers.sizes import best
 from tests.benchmarks.harness import new_parser, timed
+from tests.curation.clips.deliveries import retimed
 
 
 def halfway(before: np.ndarray, after: np.ndarray) -> np.ndarray:

@@ -25,7 +25,6 @@ from curation.dataset import schema
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.storage import Storage
 from curation.decisions.caption_words import caption_columns
-from curation.decisions.rules import LABELS_OF
 from tests.benchmarks.harness import new_parser
 from tests.synthetic import jpeg, mp4
 
@@ -94,7 +93,7 @@ def _clips(rng: np.random.Generator, index: np.ndarray, captions: bool) -> dict[
     for score in schema.SCORES:
         failed = rng.random(n) < 0.01
         if score.kind == "label":
-            known = pa.array(LABELS_OF[score.name])
+            known = pa.array(score.labels)
             values: Any = known.take(pa.array(rng.integers(0, len(known), n), mask=failed))
         elif score.kind == "per_frame":
             frames = np.square(rng.standard_normal(3 * n, np.float32)) / 27

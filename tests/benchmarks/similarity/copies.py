@@ -24,6 +24,7 @@ from curation.decisions.copies import _best_first, _groups
 from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.spec import parse_spec
 from pipelines.spec.changes import resolve
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels, find_videos, labels_of
@@ -76,7 +77,7 @@ def make(videos: list[tuple[int, str]], folder: Path, copies: int, kinds: Iterat
 
 def ranked_rows(dataset: Dataset) -> list[Row]:
     """Return the clips with their `group` of copies, and their `rank` in it."""
-    scores = open_catalog(dataset).now().all_scores
+    scores = whole_scores(open_catalog(dataset), every_score=True)
     rows = scores.rows(range(scores.clips))
     lengths = {source["source_id"]: source["duration_s"] for source in dataset.sources().to_pylist()}
     for row in rows:

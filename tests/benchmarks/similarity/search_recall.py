@@ -24,7 +24,7 @@ from PIL import Image
 from curation.dataset.column_writer import write_batches
 from curation.dataset.schema import CLIPS
 from curation.dataset.storage import Storage
-from curation.decisions._released import ScoreTable
+from curation.decisions.by_part import Scores
 from curation.decisions.clip_set import ClipSet
 from curation.scorers.concepts.calibration import Phrases
 from curation.scorers.concepts.classifier import Classifier, Description, fit
@@ -32,6 +32,7 @@ from curation.weights.registry import Choice, choose, load, name_of
 from pipelines.search import embedding_file, index, vectors
 from pipelines.search.vectors import Vectors, Wanted
 from tests.benchmarks.harness import new_parser
+from tests.curation.decisions.stored_scores import open_scores
 
 FIRST = 20
 SENTENCES = {"tuning": slice(0, 100), "test": slice(100, 200)}
@@ -93,7 +94,7 @@ def in_threes(keys: np.ndarray) -> np.ndarray:
     return np.array(clips)
 
 
-def write_clips(storage: Storage, frames: np.ndarray, model: str) -> ScoreTable:
+def write_clips(storage: Storage, frames: np.ndarray, model: str) -> Scores:
     """Write clips with these embeddings."""
     offsets = np.arange(len(frames) + 1, dtype=np.int32) * frames[0].size
     ids = [f"{number:032x}" for number in range(len(frames))]
@@ -101,7 +102,7 @@ def write_clips(storage: Storage, frames: np.ndarray, model: str) -> ScoreTable:
     columns["embedding"] = pa.ListArray.from_arrays(offsets, pa.array(frames.ravel()))
     with storage.new_file("clips/part-00000.parquet") as file:
         write_batches(file, [pa.table(columns, pa.schema(map(CLIPS.field, columns), CLIPS.metadata))])
-    return ScoreTable([storage.path("clips/part-00000.parquet")], scores=())
+    return open_scores(Path(storage.base))
 
 
 def measure(frames: np.ndarray, model: str, queries: list[Classifier]) -> None:

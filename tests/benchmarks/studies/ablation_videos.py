@@ -10,7 +10,6 @@ import torch
 from torch import Tensor
 
 from model.conditioning.conditioning import Conditioning
-from model.conditioning.latents import encode_video
 from model.conditioning.motion import DEFAULT
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.noise import CONDITIONING_AUGMENTATION, LogNormal
@@ -19,6 +18,7 @@ from model.tasks.image_to_video import augment, conditioning
 from model.tasks.video_model import VideoModel
 from model.video_io import from_bytes, write_video
 from tests.benchmarks.studies.ablation_sets import FRAMES, HEIGHT, MOTION, RATE_FPS, WIDTH, Clip
+from tests.model.conditioning.videos import encode_video
 
 CONTINUED, FREE = "continued", "free"
 """Videos from a held-out first frame, and from noise alone."""

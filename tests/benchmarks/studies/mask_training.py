@@ -49,7 +49,6 @@ from curation.clips.mask import MASK, Mask, MaskBox, draw_mask, mask_data
 from curation.video.color import shown_frames, to_rgb
 from model.conditioning.conditioning import Conditioning
 from model.conditioning.haar import HaarAutoencoder
-from model.conditioning.latents import encode_video
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.noise import CONDITIONING_AUGMENTATION, LogNormal
 from model.network.unet import VideoUNet
@@ -62,6 +61,7 @@ from model.training.run_file.config_file import parse_config
 from model.video_io import contact_sheet, from_bytes, to_bytes, write_image
 from pipelines.ablation.verdict import judge
 from tests.benchmarks.harness import file_hash, new_parser, print_table
+from tests.model.conditioning.videos import encode_video
 from tests.model.training.training_shards import encode, write_shard
 
 SETS = ("unmasked", "dropped", "masked", "filled")

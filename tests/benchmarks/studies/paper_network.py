@@ -23,7 +23,6 @@ import numpy as np
 import torch
 from PIL import Image, ImageDraw, ImageFont
 
-from model.conditioning.latents import encode_video
 from model.conditioning.motion import UNSCORED_BUCKET
 from model.diffusion.guidance import LinearPredictionGuider, VanillaCFG
 from model.diffusion.loss import DiffusionLoss
@@ -40,6 +39,7 @@ from model.world.tracker import _SATURATED, _SIDE_PX, _resized
 from tests.benchmarks.studies.miniature import load, print_comparisons, trial_parser
 from tests.benchmarks.studies.paper_runs import FPS, SIDE_PX, Runs
 from tests.benchmarks.studies.rendered_clips import CAMERA_LABELS, HighContrastShot, orbit, resized
+from tests.model.conditioning.videos import encode_video
 
 TEST_SEED = 10**6  # no training clip has it
 ATTENTIONS = {

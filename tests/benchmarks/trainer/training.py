@@ -32,6 +32,7 @@ from model.network.activation_memory import count_activations
 from model.network.unet import UNetConfig, VideoUNet
 from model.training.run_file.config import ComputeConfig
 from tests.benchmarks.harness import new_parser
+from tests.model.data.small_dataset import order_over, shard_of_samples
 
 
 def diffusers_unet(config: UNetConfig) -> Any:
@@ -168,7 +169,7 @@ def loader(args: argparse.Namespace) -> dict[str, Any]:
     from model.data.dataset import ClipDataset, Source
     from model.data.decode import read_clip
     from model.data.loader import load_batches
-    from model.data.order import BatchPlan, EpochOrder
+    from model.data.order import BatchPlan
     from model.data.randomness import Purpose, Streams
     from model.data.shards import read_member
     from model.data.table import SampleTable
@@ -179,7 +180,7 @@ def loader(args: argparse.Namespace) -> dict[str, Any]:
         make_shards(Path(folder), shards=2, clips=4, size=(240, 320), frames=48, rate=24)
         table = SampleTable.open([folder])
         streams, bucket = Streams(0), Bucket(14, 192, 256)
-        plan = BatchPlan([EpochOrder.over(np.arange(len(table)), table.shard, streams)], 4, streams)
+        plan = BatchPlan([order_over(np.arange(len(table)), shard_of_samples(table), streams)], 4, streams)
         dataset = ClipDataset(
             [Source(bucket, table)],
             plan,
@@ -192,7 +193,7 @@ def loader(args: argparse.Namespace) -> dict[str, Any]:
         for i in range(len(table)):
             row: Any = table.row(i)
             place = (row["media_offset"], row["media_size"], row["media_crc32"])
-            files.append(read_member(table.urls[int(table.shard[i])], f"{row['key']}.mp4", *place))
+            files.append(read_member(table.urls[int(shard_of_samples(table)[i])], f"{row['key']}.mp4", *place))
         bare, loaded = [], []
         for repeat in range(args.repeats):
             first = repeat * 8

@@ -23,9 +23,10 @@ from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 
 from curation.weights.compat import ensure_torchvision
-from model.network.activation_memory import ActivationBytes, count_activations, training_activations
+from model.network.activation_memory import ActivationBytes, count_activations
 from model.network.unet import UNetConfig, VideoUNet
 from tests.benchmarks.harness import new_parser
+from tests.model.network.random_unets import training_activations
 
 ensure_torchvision()
 

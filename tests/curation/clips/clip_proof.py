@@ -9,7 +9,7 @@ from pathlib import Path
 import av
 import numpy as np
 
-from curation.clips.clip import Clip, ClipFailure, ClipSpan
+from curation.clips.clip import ClipFailure, ClipSpan, EncodedClip
 from curation.video.info import VideoInfo
 
 
@@ -36,12 +36,12 @@ class Shown:
     times: list[Fraction]  # seconds
 
 
-def shown(clip: Clip, info: VideoInfo, folder: Path) -> Shown:
+def shown(clip: EncodedClip, info: VideoInfo, folder: Path) -> Shown:
     """Decode with the ffmpeg binary, stopping at any error; anything on stderr is a failure."""
     return next(_all_shown([clip], info, folder))
 
 
-def _all_shown(clips: Sequence[Clip], info: VideoInfo, folder: Path) -> Iterator[Shown]:
+def _all_shown(clips: Sequence[EncodedClip], info: VideoInfo, folder: Path) -> Iterator[Shown]:
     """All by one process: starting it takes longer than decoding a short clip."""
     if not clips:
         return
@@ -77,7 +77,7 @@ def psnr(a: np.ndarray, b: np.ndarray) -> float:
 
 
 def prove(
-    clip: Clip | ClipFailure, info: VideoInfo, film: dict[int, np.ndarray], folder: Path, least_db: float = 37.0
+    clip: EncodedClip | ClipFailure, info: VideoInfo, film: dict[int, np.ndarray], folder: Path, least_db: float = 37.0
 ) -> int:
     """Asserts that a clip shows exactly the frames of its span at their times; gives the number of equal frames.
 
@@ -88,7 +88,7 @@ def prove(
 
 
 def prove_all(
-    clips: Iterable[Clip | ClipFailure],
+    clips: Iterable[EncodedClip | ClipFailure],
     info: VideoInfo,
     film: dict[int, np.ndarray],
     folder: Path,
@@ -97,12 +97,12 @@ def prove_all(
     """As `prove`, of several clips of a film."""
     whole = []
     for clip in clips:
-        assert isinstance(clip, Clip), clip
+        assert isinstance(clip, EncodedClip), clip
         whole.append(clip)
     return [_proven(*each, info, film, least_db) for each in zip(whole, _all_shown(whole, info, folder), strict=True)]
 
 
-def _proven(clip: Clip, got: Shown, info: VideoInfo, film: dict[int, np.ndarray], least_db: float) -> int:
+def _proven(clip: EncodedClip, got: Shown, info: VideoInfo, film: dict[int, np.ndarray], least_db: float) -> int:
     wanted = info.pts[clip.span.start_frame : clip.span.end_frame].tolist()
     exact = info.exact.pts[clip.span.start_frame : clip.span.end_frame].tolist()
     assert got.times == [(at - exact[0]) * info.exact.time_base for at in exact]

@@ -34,3 +34,14 @@ def film(steps: list[int], keys: list[int], *, rank: list[int] | None = None, st
         end_pts=int(pts[-1]) + steps[-1],
         audio=None,
     )
+
+
+def is_vfr(info: VideoInfo) -> bool:
+    """Whether frame durations differ by more than the rounding of the time base."""
+    steps = np.diff(info.exact.pts)
+    return info.frames >= 3 and bool(steps.max() - steps.min() > max(1.0, 0.02 * float(np.median(steps))))
+
+
+def start_s(info: VideoInfo) -> float:
+    """The first frame's time in the container's clock."""
+    return float(int(info.pts[0]) * info.time_base)

@@ -9,7 +9,7 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips.clip import MODES, Clip, ClipFailure, Mode
+from curation.clips.clip import MODES, ClipFailure, EncodedClip, Mode
 from curation.clips.cut import cut_clips
 from curation.clips.plan import plan
 from curation.video.info import VideoInfo
@@ -29,18 +29,18 @@ def test_every_clip_shows_exactly_its_frames(made: Made, name: str, tmp_path: Pa
     info, cuts = made(name)
     frames = frames_by_pts(info.path)
     sound_end_s = -1.0 if info.audio is None else _sound_end_s(info)
-    every: list[Clip | ClipFailure] = []
+    every: list[EncodedClip | ClipFailure] = []
     for mode in MODES:
         planned = plan(info, cuts, mode=mode, min_s=0.3, max_s=60)
         clips = list(cut_clips(info, planned.spans, mode=mode))
         assert [each.span for each in clips] == planned.spans
         every += clips
         for clip in clips:
-            assert isinstance(clip, Clip), clip
+            assert isinstance(clip, EncodedClip), clip
             _assert_container(clip, info)
             _assert_sound(clip, info, sound_end_s)
         seconds = sum(each.seconds(info) for each in planned.spans)
-        copied = sum(each.copied_s for each in clips if isinstance(each, Clip))
+        copied = sum(each.copied_s for each in clips if isinstance(each, EncodedClip))
         if mode == "exact":
             assert copied == 0
         elif mode == "keyframe":
@@ -59,7 +59,7 @@ def _sound_end_s(info: VideoInfo) -> float:
         return float(max(ends) * stream.time_base)
 
 
-def _assert_container(clip: Clip, info: VideoInfo) -> None:
+def _assert_container(clip: EncodedClip, info: VideoInfo) -> None:
     with av.open(io.BytesIO(clip.data)) as container:
         video = container.streams.video[0]
         assert video.start_time == 0
@@ -71,7 +71,7 @@ def _assert_container(clip: Clip, info: VideoInfo) -> None:
     assert clip.data.index(b"moov") < clip.data.index(b"mdat")
 
 
-def _assert_sound(clip: Clip, info: VideoInfo, sound_end_s: float) -> None:
+def _assert_sound(clip: EncodedClip, info: VideoInfo, sound_end_s: float) -> None:
     start_s = float(clip.span.start_pts * info.time_base)
     length_s = float((clip.span.end_pts - clip.span.start_pts) * info.time_base)
     frame_s = 1024 / 48000
@@ -102,7 +102,7 @@ def test_a_cut_may_lie_at_any_offset_in_a_gop(made: Made, name: str, tmp_path: P
     info, _ = made(name)
     frames = frames_by_pts(info.path)
     keys = np.flatnonzero(info.keyframe)
-    clips: list[Clip | ClipFailure] = []
+    clips: list[EncodedClip | ClipFailure] = []
     for at in range(int(keys[1]) - 3, int(keys[2]) + 3, 1 if name != "vp9.webm" else 5):
         pieces = [span(info, 0, at, 0), span(info, at, int(keys[2]) + 4, 1)]
         clips += cut_clips(info, pieces)
@@ -114,7 +114,7 @@ def test_clips_partition_a_film_at_random(made: Made, tmp_path: Path) -> None:
     info, _ = made("h264_b5.mp4")
     frames = frames_by_pts(info.path)
     rng = np.random.default_rng(0)
-    every: list[Clip | ClipFailure] = []
+    every: list[EncodedClip | ClipFailure] = []
     for _ in range(3):
         edges = np.sort(rng.choice(info.frames + 1, 9, replace=False)).tolist()
         spans = [span(info, a, b, k) for k, (a, b) in enumerate(itertools.pairwise(edges)) if k % 4 != 3]
@@ -138,7 +138,7 @@ def test_real_films_keep_all_footage_outside_cuts(name: str, tmp_path: Path) -> 
     planned = plan(info, cuts, min_s=0.2)
     assert planned.kept_pts == info.end_pts - int(info.pts[0])
     clips = list(cut_clips(info, planned.spans))
-    assert sum(each.copied_s for each in clips if isinstance(each, Clip)) == pytest.approx(info.duration_s)
+    assert sum(each.copied_s for each in clips if isinstance(each, EncodedClip)) == pytest.approx(info.duration_s)
     frames = frames_by_pts(info.path)
     copied = prove_all(clips, info, frames, tmp_path)
     assert copied == [clip.span.frames for clip in clips], "every frame is copied here"
@@ -148,8 +148,8 @@ def test_real_films_keep_all_footage_outside_cuts(name: str, tmp_path: Path) -> 
 def test_the_same_film_gives_the_same_bytes(made: Made, mode: Mode) -> None:
     info, cuts = made("h264.mp4")
     spans = plan(info, cuts, mode=mode, min_s=0.3).spans
-    first = [each.data for each in cut_clips(info, spans, mode=mode) if isinstance(each, Clip)]
-    again = [each.data for each in cut_clips(info, spans, mode=mode, threads=2) if isinstance(each, Clip)]
+    first = [each.data for each in cut_clips(info, spans, mode=mode) if isinstance(each, EncodedClip)]
+    again = [each.data for each in cut_clips(info, spans, mode=mode, threads=2) if isinstance(each, EncodedClip)]
     assert first == again
     assert len(first) == len(spans)
 
@@ -160,7 +160,7 @@ def test_keyframe_mode_refuses_what_it_cannot_copy(made: Made) -> None:
     first, second = cut_clips(info, [span(info, 3, key), span(info, key, info.frames)], mode="keyframe")
     assert isinstance(first, ClipFailure)
     assert first.reason == "not_at_keyframes"
-    assert isinstance(second, Clip), "one failing leaves the others alone"
+    assert isinstance(second, EncodedClip), "one failing leaves the others alone"
 
 
 def test_spans_out_of_order_are_refused(made: Made) -> None:
@@ -182,6 +182,6 @@ def test_no_frame_is_dropped_after_a_splice_in_hevc(tmp_path: Path) -> None:
     assert info.keyframe[270]
     for start in range(248, 254):
         (clip,) = cut_clips(info, [span(info, start, 275)])
-        assert isinstance(clip, Clip), clip
+        assert isinstance(clip, EncodedClip), clip
         with av.open(io.BytesIO(clip.data)) as container:
             assert sum(1 for _ in container.decode(video=0)) == clip.frames

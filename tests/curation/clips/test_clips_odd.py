@@ -11,7 +11,7 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips.clip import Clip, ClipFailure, Mode
+from curation.clips.clip import ClipFailure, EncodedClip, Mode
 from curation.clips.cut import cut_clips
 from curation.clips.encode import PieceEncoder
 from curation.dataset.segment import Segment
@@ -40,7 +40,7 @@ def test_the_odd_column_and_row_is_left_out_and_nothing_else_changes(tmp_path: P
     make_film(path, [Shot("bikes.1", 20)], codec="libvpx-vp9", size=size)
     info = probe(path)
     (clip,) = cut_clips(info, [span(info, 0, 20)], mode="exact")
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     width, height = size[0] // 2 * 2, size[1] // 2 * 2
     assert (clip.codec, clip.width, clip.height) == ("h264", width, height)
     film, made = _planes(str(path)), _planes(io.BytesIO(clip.data))
@@ -56,7 +56,7 @@ def test_a_copied_clip_keeps_its_odd_sides(tmp_path: Path) -> None:
     make_film(path, [Shot("bikes.1", 20)], codec="libvpx-vp9", size=(131, 75), gop=10)
     info = probe(path)
     (clip,) = cut_clips(info, [span(info, 2, 20)])
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     assert (clip.codec, clip.width, clip.height) == ("vp9", 131, 75)
     assert clip.copied_s > 0
     assert [planes[0].shape for planes in _planes(io.BytesIO(clip.data))] == [(75, 131)] * 18
@@ -69,7 +69,7 @@ def _encoded(path: Path, filters: str, *options: str, size: str = "160x90") -> N
     subprocess.run([*command, "-frames:v", "60", "-g", "20", *options, str(path)], check=True)
 
 
-def _stored(clip: Clip, folder: Path) -> Path:
+def _stored(clip: EncodedClip, folder: Path) -> Path:
     path = folder / "clip.mp4"
     path.write_bytes(clip.data)
     return path
@@ -97,7 +97,7 @@ def test_every_frame_of_a_clip_carries_the_films_hdr10(tmp_path: Path, mode: Mod
     path = _hdr10_film(tmp_path)
     info = probe(path)
     (clip,) = cut_clips(info, [span(info, 5, 55)], mode=mode)
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     assert (clip.copied_s > 0) == (mode == "smart")
     of_film = _hdr10(path)
     assert len(set(of_film)) == 1
@@ -111,7 +111,7 @@ def test_hdr10_of_a_film_in_another_codec_goes_into_h264(tmp_path: Path) -> None
     _encoded(path, "format=yuv420p10le", "-c:v", "libsvtav1", "-preset", "12", "-svtav1-params", params)
     info = probe(path)
     (clip,) = cut_clips(info, [span(info, 5, 55)], mode="exact")
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     assert clip.codec == "h264"
     display, light = _hdr10(_stored(clip, tmp_path))[0]
     numerator, denominator = np.frombuffer(display, np.int32)[:20].reshape(10, 2).T  # each codec has its own unit
@@ -145,7 +145,7 @@ def test_combed_film_is_deinterlaced_and_film_that_is_only_called_so_is_not(
     _broadcast(tmp_path / "film.ts", filters, "-c:v", codec, "-q:v", "3", "-preset", "veryfast")
     info = probe(tmp_path / "film.ts")
     (clip,) = cut_clips(info, [span(info, 5, 55)])
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     assert (clip.scan, clip.frames) == (scan, 50)
     assert (clip.copied_s > 0) == (codec == "libx264" and scan == "progressive")
     assert _fields(_stored(clip, tmp_path)) == ("P" if scan == "deinterlaced" else "T") * 50
@@ -185,7 +185,7 @@ def test_what_the_encoder_refuses_is_no_damage_and_fails_that_clip_only(
     assert isinstance(refused, ClipFailure)
     assert refused.reason == "cannot_write"
     assert "frames 0 to 10 cannot be encoded" in refused.message
-    assert isinstance(fine, Clip), fine
+    assert isinstance(fine, EncodedClip), fine
 
 
 @pytest.mark.parametrize(("start", "copied_s"), [(5, 0.0), (20, 0.8)])
@@ -195,6 +195,6 @@ def test_lossless_h264_is_copied_or_encoded_whole(tmp_path: Path, start: int, co
     _encoded(path, "format=yuv420p", "-c:v", "libx264", "-preset", "veryfast", "-qp", "0", "-sc_threshold", "0")
     info = probe(path)
     (clip,) = cut_clips(info, [span(info, start, 60)])
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     assert clip.copied_s == pytest.approx(copied_s)
     prove(clip, info, frames_by_pts(path), tmp_path)

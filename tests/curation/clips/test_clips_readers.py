@@ -18,7 +18,7 @@ import numpy as np
 import pytest
 from playwright.sync_api import Browser
 
-from curation.clips.clip import Clip
+from curation.clips.clip import EncodedClip
 from curation.clips.cut import cut_clips
 from curation.clips.render import render
 from curation.video.info import VideoInfo
@@ -43,7 +43,7 @@ FILMS = {
 START, END = 7, 34  # of the clip: two GOPs are copied, what is before and behind them is encoded
 
 
-Get = Callable[[str], tuple[VideoInfo, Clip]]
+Get = Callable[[str], tuple[VideoInfo, EncodedClip]]
 
 
 @pytest.fixture(scope="module")
@@ -52,11 +52,11 @@ def smart_clip(tmp_path_factory: pytest.TempPathFactory) -> Get:
     folder = tmp_path_factory.mktemp("readers")
 
     @functools.cache
-    def get(name: str) -> tuple[VideoInfo, Clip]:
+    def get(name: str) -> tuple[VideoInfo, EncodedClip]:
         make_film(folder / name, SHOT, [], size=SIZE, scenecut=False, **FILMS[name])  # type: ignore[arg-type]
         info = probe(folder / name)
         (clip,) = cut_clips(info, [span(info, START, END)])
-        assert isinstance(clip, Clip)
+        assert isinstance(clip, EncodedClip)
         assert 10 / 25 <= clip.copied_s < (END - START) / 25
         if name == "compact.mp4":
             clip = replace(clip, data=render(clip.data, delivery_of(clip.data, size=SIZE, quality="compact")))

@@ -7,9 +7,9 @@ import av
 import numpy as np
 import pytest
 
-from curation._released.retime import retimed
 from curation.clips.clip import Stretch
 from curation.errors import CannotDecode
+from tests.curation.clips.deliveries import retimed
 
 
 def clip(times_ms: list[int], *, size: tuple[int, int] = (64, 48), sound: bool = False) -> bytes:

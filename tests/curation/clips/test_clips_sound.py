@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from curation.clips import assemble
-from curation.clips.clip import Clip, Mode
+from curation.clips.clip import EncodedClip, Mode
 from curation.clips.cut import cut_clips
 from curation.clips.sound import SoundReader
 from curation.video.info import VideoInfo
@@ -37,7 +37,7 @@ def _broadcast(folder: Path, codec: str) -> VideoInfo:
     return probe(path)
 
 
-def _heard(clip: Clip) -> tuple[str, np.ndarray, set[tuple[int, int]]]:
+def _heard(clip: EncodedClip) -> tuple[str, np.ndarray, set[tuple[int, int]]]:
     """(codec, samples of the first channel, every rate and number of channels) of a clip's sound."""
     with av.open(io.BytesIO(clip.data)) as container:
         frames = list(container.decode(audio=0))
@@ -54,7 +54,7 @@ def test_sound_that_changes_its_format_is_heard_in_one_in_every_clip(tmp_path: P
     copied = "aac" if codec == "mp2" else codec
     second = 48000 if codec == "mp2" else 44100
     for clip, name, form in [(before, copied, (48000, 2)), (across, "aac", (48000, 2)), (after, copied, (second, 1))]:
-        assert isinstance(clip, Clip), clip
+        assert isinstance(clip, EncodedClip), clip
         assert clip.has_audio
         made, samples, formats = _heard(clip)
         assert (made, formats) == (name, {form})
@@ -78,7 +78,7 @@ def test_sound_that_cannot_be_had_costs_no_picture(
 
     monkeypatch.setattr(SoundReader, "between", fails)
     (clip,) = cut_clips(info, [span(info, 5, 35)])
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     assert (clip.frames, clip.has_audio) == (30, False)
     assert "film.mp4: the clip of frames 5 to 35 has no audio (no such sound)" in caplog.text
 
@@ -97,7 +97,7 @@ def test_sound_that_cannot_be_written_costs_no_picture(
 
     monkeypatch.setattr(assemble, "write_mp4", refusing)
     (clip,) = cut_clips(info, [span(info, 5, 35)])
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     with av.open(io.BytesIO(clip.data)) as container:
         assert [stream.type for stream in container.streams] == ["video"]
         assert len(list(container.decode(video=0))) == 30
@@ -114,7 +114,7 @@ def test_avi_sound_whose_packets_share_ticks_is_copied(tmp_path: Path, mode: Mod
     subprocess.run([*command, "-bf", "0", "-g", "60", "-c:a", sound, str(path)], check=True)
     info = probe(path)
     for clip in cut_clips(info, [span(info, a, a + 33) for a in range(0, 231, 33)], mode=mode):
-        assert isinstance(clip, Clip), clip
+        assert isinstance(clip, EncodedClip), clip
         with av.open(io.BytesIO(clip.data)) as container:
             heard = sum(packet.duration or 0 for packet in container.demux(audio=0))
             base = container.streams.audio[0].time_base
@@ -143,7 +143,7 @@ def test_sound_that_mp4_cannot_carry_is_re_encoded_in_step(tmp_path: Path) -> No
         out.mux(sound.encode(None))
     info = probe(path)
     (clip,) = cut_clips(info, [span(info, 30, 70)])
-    assert isinstance(clip, Clip)
+    assert isinstance(clip, EncodedClip)
     with av.open(io.BytesIO(clip.data)) as container:
         stream = container.streams.audio[0]
         assert stream.codec_context.name == "aac"

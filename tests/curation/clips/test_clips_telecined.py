@@ -14,7 +14,7 @@ from av.filter import Graph
 from av.video.frame import PictureType, VideoFrame
 from av.video.reformatter import VideoReformatter
 
-from curation.clips.clip import Clip
+from curation.clips.clip import EncodedClip
 from curation.clips.cut import cut_clips
 from curation.clips.plan import plan
 from curation.cuts import detector
@@ -25,6 +25,7 @@ from curation.stored_clip import StoredClipStage
 from curation.video.probe import probe
 from curation.video.telecine import CYCLE, Field
 from tests.curation.clips.clip_proof import psnr, span
+from tests.curation.clips.film_info import is_vfr
 from tests.media import Join, Shot, joined
 
 _SIZE = (160, 120)
@@ -153,8 +154,8 @@ def test_an_edit_of_the_video_loses_no_whole_picture(tmp_path: Path, stop: int, 
     cuts = detector("cascade").detect(info)
     assert [(cut.kind, cut.frame) for cut in cuts] == [("hard", stop)]
     one, other = cut_clips(info, plan(info, cuts, min_s=0.5).spans)
-    assert isinstance(one, Clip)
-    assert isinstance(other, Clip)
+    assert isinstance(one, EncodedClip)
+    assert isinstance(other, EncodedClip)
     _prove(one.data, before[: 32 + (0, 1, 2, 2, 3)[stop - 40]])
     _prove(other.data, after[(0, 1, 2, 3, 3)[start] :])
 
@@ -186,7 +187,7 @@ def test_video_of_the_same_rate_keeps_all_its_frames(tmp_path: Path, kind: str, 
     _store(tmp_path / "film.ts", frames)
     info = probe(tmp_path / "film.ts")
     (clip,) = cut_clips(info, [span(info, 0, info.frames)])
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     assert (clip.scan, clip.frames) == (scan, len(frames))
     assert _shown(clip.data).rate == _VIDEO_FPS
 
@@ -203,9 +204,9 @@ def test_frames_that_are_shown_for_two_fields_and_three_get_even_times(tmp_path:
             out.mux(stream.encode(frame))
         out.mux(stream.encode(None))
     info = probe(path)
-    assert info.is_vfr
+    assert is_vfr(info)
     (clip,) = cut_clips(info, [span(info, 5, 40)])
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     assert (clip.scan, clip.frames, clip.rate_fps) == ("progressive", 35, pytest.approx(float(_FILM_FPS)))
     assert clip.copied_s > 1
     _prove(clip.data, pictures[5:])
@@ -219,7 +220,7 @@ def test_copied_packets_hold_no_field_of_the_next_shot(tmp_path: Path, pictures:
     info = replace(info, keyframe=info.keyframe | (np.arange(info.frames) == cut.frame))
     spans = plan(info, cuts, mode="keyframe", min_s=0.1).spans
     assert max(each.end_frame for each in spans if each.shot == 0) < cut.frame
-    clips = [each for each in cut_clips(probe(info.path), spans[:1], mode="keyframe") if isinstance(each, Clip)]
+    clips = [each for each in cut_clips(probe(info.path), spans[:1], mode="keyframe") if isinstance(each, EncodedClip)]
     assert [clip.scan for clip in clips] == ["interlaced"]
 
 

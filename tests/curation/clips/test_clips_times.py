@@ -5,7 +5,7 @@ from pathlib import Path
 
 import av
 
-from curation.clips.clip import MODES, Clip, ClipFailure
+from curation.clips.clip import MODES, ClipFailure, EncodedClip
 from curation.clips.cut import cut_clips
 from curation.clips.plan import plan
 from curation.video.probe import probe
@@ -52,7 +52,7 @@ def test_a_frame_that_lasts_longer_than_mp4_counts_fails_by_name(tmp_path: Path)
     info = probe(path)
     lost, kept = cut_clips(info, [span(info, 29, 30), span(info, 30, 60)])
     assert isinstance(lost, ClipFailure)
-    assert isinstance(kept, Clip), kept
+    assert isinstance(kept, EncodedClip), kept
     assert lost.reason == "cannot_write"
     assert "joined.ts: frames 29 to 30 cannot be written" in lost.message
 
@@ -65,7 +65,7 @@ def test_a_film_cut_short_loses_its_last_clips_by_name(made: Made, tmp_path: Pat
     info = probe(broken)
     broken.write_bytes(data[: len(data) // 2])  # after it was probed
     clips = list(cut_clips(info, [span(info, 0, 20), span(info, 20, 100, 1), span(info, 100, info.frames, 2)]))
-    assert isinstance(clips[0], Clip)
+    assert isinstance(clips[0], EncodedClip)
     assert [each.reason for each in clips[1:] if isinstance(each, ClipFailure)] == ["missing_frames"] * 2
 
 
@@ -83,7 +83,7 @@ def test_a_download_that_broke_off_is_clipped_up_to_its_last_whole_packet(made: 
     assert info.frames == 70
     for mode in MODES:
         (clip,) = cut_clips(info, plan(info, [], mode=mode, min_s=0.3).spans, mode=mode)
-        assert isinstance(clip, Clip), clip
+        assert isinstance(clip, EncodedClip), clip
         shown(clip, info, tmp_path)
 
 
@@ -101,4 +101,4 @@ def test_damage_in_the_middle_fails_that_clip_only(made: Made, tmp_path: Path) -
     clips = list(
         cut_clips(probe(broken), [span(info, 0, 40), span(info, 41, 80, 1), span(info, 90, 110, 2)], mode="exact")
     )
-    assert [type(each) for each in clips] == [Clip, ClipFailure, Clip]
+    assert [type(each) for each in clips] == [EncodedClip, ClipFailure, EncodedClip]

@@ -8,9 +8,9 @@ import cv2
 import numpy as np
 import pytest
 
-from curation._released.retime import retimed
 from curation.clips._even_motion import positions
 from curation.clips.clip import Stretch
+from tests.curation.clips.deliveries import retimed
 
 SIZE, SPEED_PX = (192, 96), 120
 

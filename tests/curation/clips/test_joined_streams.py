@@ -8,7 +8,7 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips.clip import Clip
+from curation.clips.clip import EncodedClip
 from curation.clips.cut import cut_clips
 from curation.video import bitstream
 from curation.video.probe import probe
@@ -54,6 +54,6 @@ def test_the_shot_at_that_keyframe_is_not_lost(joined, is_recognized):
     if not is_recognized:  # as with any other keyframe that does not decode alone
         info = replace(info, keyframe=np.arange(info.frames) % 10 == 0)
     (clip,) = cut_clips(info, [span(info, BARE, BARE + 8)], mode="smart" if is_recognized else "exact")
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     pairs = zip(frames(io.BytesIO(clip.data)), frames(joined)[BARE : BARE + 8], strict=True)
     assert min(psnr(*pair) for pair in pairs) > 35

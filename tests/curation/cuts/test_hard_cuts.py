@@ -121,7 +121,7 @@ def test_a_cut_among_the_frames_that_lead_into_a_key_frame(tmp_path: Path, codec
         params = "open-gop=1:scenecut=0:b-adapt=0:bframes=3:log-level=error"
         command += ["-preset", "veryfast", f"-{codec[3:]}-params", params, "-force_key_frames", "4.08,7.08"]
     subprocess.run([*command, str(path)], check=True)
-    assert probe(path).leads.any()
+    assert (np.diff(probe(path).decode_rank) < 0).any()
     # With some versions of x265, thresholds alone find the first cut at the key frame.
     assert spans(detector("cascade").detect(probe(path))) == [("hard", 100, 100), ("hard", 175, 175)]
 
@@ -182,3 +182,53 @@ def test_a_film_that_breaks_off_has_the_cuts_that_can_be_read(tmp_path: Path) ->
 def test_unknown_detectors_are_refused_by_name() -> None:
     with pytest.raises(ValueError, match="cascade, paper, transnetv2"):
         detector("magic")
+
+
+@pytest.mark.parametrize(
+    ("found", "rate"),
+    [
+        pytest.param("cascade", ["-bufsize", "60k"], id="cascade-rate0", marks=pytest.mark.long),
+        pytest.param("cascade", ["-bufsize", "100k", "-x264-params", "nal-hrd=cbr"], id="cascade-rate1"),
+        pytest.param("paper", ["-bufsize", "60k"], id="paper-rate0"),
+        pytest.param("paper", ["-bufsize", "100k", "-x264-params", "nal-hrd=cbr"], id="paper-rate1"),
+    ],
+    indirect=["found"],
+)
+def test_a_constant_rate_hides_no_cuts(found: Find, tmp_path: Path, rate: list[str]) -> None:
+    """Sizes of packets say nothing where filler or a small buffer keeps them alike."""
+    shots = (Shot("bikes.3", 130), Shot("bunny", 18), Shot("bikes.3", 164), Shot("carphone", 18), Shot("bikes.3", 120))
+    source, path = make_film(tmp_path / "a.mp4", shots, size=SIZE).path, tmp_path / "b.mkv"
+    command = ["ffmpeg", "-v", "error", "-i", str(source), "-c:v", "libx264", "-preset", "veryfast", "-g", "120"]
+    command += ["-sc_threshold", "0", "-b:v", "300k", "-minrate", "300k", "-maxrate", "300k", *rate, str(path)]
+    subprocess.run(command, check=True)
+    assert [cut.frame for cut in found(path)] == [130, 148, 312, 330]
+
+
+def test_a_flash_on_a_key_frame_is_no_cut(found: Find, tmp_path: Path) -> None:
+    """A flash gets the key frame; what follows is the shot before, and then the encoder is steady again."""
+    shots = (Shot("bikes.3", 90), Shot("bunny", 130, flashes=(60, 61)), Shot("carphone", 90), Shot("bikes.1", 60))
+    path = make_film(tmp_path / "a.mp4", shots, [Join()] * 3, size=SIZE).path
+    assert 150 in np.flatnonzero(probe(path).keyframe)
+    assert spans(found(path)) == [("hard", 90, 90), ("hard", 220, 220), ("hard", 310, 310)]
+
+
+@pytest.mark.parametrize("frames", [8, 10])
+def test_a_shot_too_short_for_a_second_key_frame_is_found(found: Find, tmp_path: Path, frames: int) -> None:
+    """Its end is one large packet shortly after a key frame, where encoders need a while to become steady."""
+    shots = (Shot("bikes.3", 100), Shot("carphone", frames), Shot("bunny", 120), Shot("bikes.1", 80))
+    path = make_film(tmp_path / "a.mp4", shots, [Join()] * 3, size=SIZE).path
+    assert 100 + frames not in np.flatnonzero(probe(path).keyframe)
+    assert spans(found(path)) == [("hard", at, at) for at in (100, 100 + frames, 220 + frames)]
+
+
+def test_a_flash_before_a_key_frame_is_no_cut(found: Find, tmp_path: Path) -> None:
+    """The picture after it gets the key frame; the GOP ends with the flash, which the shot before it begins."""
+    shots = (
+        Shot("bikes.0", 92),
+        Shot("bunny", 120, move="static", flashes=(10, 11, 12, 60, 61, 62)),
+        Shot("bikes.3", 60),
+    )
+    path = make_film(tmp_path / "a.mp4", shots, [Join()] * 2, size=SIZE).path
+    info = probe(path)
+    assert 105 in np.flatnonzero(info.keyframe)
+    assert spans(found(path)) == [("hard", 92, 92), ("hard", 212, 212)]

@@ -12,7 +12,7 @@ from curation.cuts.transnetv2 import TransNetV2, TransNetV2Detector, _windows, t
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.weights import published as _published
-from curation.weights.packaged import WeightsUnavailable
+from curation.weights.packaged import TRANSNETV2, WeightsUnavailable
 from tests.media import Join, Shot, film, make_film
 
 
@@ -63,9 +63,7 @@ def test_runs_of_marked_frames_become_cuts_and_spans() -> None:
 def test_altered_weights_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     import dataclasses
 
-    import curation.cuts.transnetv2 as module
-
-    altered = dataclasses.replace(module.WEIGHTS, sha256="0" * 64)
+    altered = dataclasses.replace(TRANSNETV2, sha256="0" * 64)
     monkeypatch.setattr(_published, "TRANSNETV2", dataclasses.replace(_published.TRANSNETV2, package=altered))
     with pytest.raises(WeightsUnavailable, match="SHA-256"):
         TransNetV2Detector().probabilities(probe(film("bikes.mp4")), FilmFrames(probe(film("bikes.mp4"))))

@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from curation.dataset.column_writer import write_with_columns
+from curation.dataset.column_writer import with_columns, write_batches
 from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.segment import parquet_bytes
 
@@ -38,7 +38,7 @@ def expected(stored):
 
 
 def changed(path):
-    write_with_columns(str(path), AFTER, NEW, out := io.BytesIO())
+    write_batches(out := io.BytesIO(), with_columns(str(path), AFTER, NEW))
     return out.getvalue()
 
 

@@ -7,10 +7,16 @@ import pyarrow as pa
 import pytest
 
 from curation.dataset.schema import CLIPS
-from curation.decisions.lacking import Measure, lacking, measures, read_columns, roles_of, written_columns
+from curation.decisions.lacking import Measure, lacking, measures_of_tasks, read_columns, roles_of, written_columns
+from curation.scorers.built_in import SCORERS
+from curation.scoring.plan import plan
 from curation.weights.registry import choose
 
 pytestmark = pytest.mark.quick
+
+
+def measures(choices, *, motion):
+    return measures_of_tasks(plan(SCORERS, choices, motion=motion))
 
 
 def test_what_a_model_has_said_stands_and_what_failed_does_not() -> None:

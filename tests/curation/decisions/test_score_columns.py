@@ -9,7 +9,7 @@ from curation.dataset import schema
 from curation.decisions.by_part import Scores
 from curation.decisions.decide import outcome, resolve
 from curation.decisions.rules import parse_rules
-from curation.decisions.score_columns import ROWS, over_blocks, spread
+from curation.decisions.score_columns import ROWS, over_blocks, scattered
 from tests.curation.decisions.stored_scores import stored_scores
 
 pytestmark = pytest.mark.quick
@@ -68,11 +68,11 @@ def test_more_reasons_than_a_table_has_bits_give_the_same_counts(
 def test_a_choice_of_places_is_spread_and_grows_without_changing() -> None:
     where = np.zeros(10_000, bool)
     where[2_000:9_000] = True
-    few, more = spread(where, 20), spread(where, 60)
+    few, more = scattered(np.flatnonzero(where), 20), scattered(np.flatnonzero(where), 60)
     assert more[:20] == few
     assert all(where[place] for place in more)
     assert max(np.diff(sorted([2_000, *more, 9_000]))) < 400
-    assert sorted(spread(where, 10**6)) == list(range(2_000, 9_000))
+    assert sorted(scattered(np.flatnonzero(where), 10**6)) == list(range(2_000, 9_000))
 
 
 def test_blocks_are_answered_in_order() -> None:

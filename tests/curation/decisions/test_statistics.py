@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 
 from curation.dataset import schema
 from curation.decisions.by_part import Scores
-from curation.decisions.caption_words import captions, origins
+from curation.decisions.caption_words import caption_origins, captions
 from curation.decisions.decide import decided, outcome, resolve
 from curation.decisions.rules import parse_rules
-from curation.decisions.score_table import connect, view_clips
+from curation.decisions.score_table import connect
 from curation.decisions.statistics import PER_SOURCE, per_source, statistics
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
@@ -295,9 +295,7 @@ def test_origins_of_captions_say_who_wrote_them_what_failed_and_what_was_not_mer
     merged = blank | {"caption_merged": "a dog", "caption_merged_model": "llm"}
     failed = blank | {"caption_merged_error": "no_caption", "caption_merged_model": "llm"}
     rows = [merged, failed, *[merged | {"merge_fallback": reason} for reason in ("same", "new_facts", "same")]]
-    con = connect()
-    view_clips(con, pa.Table.from_pylist(rows, schema.CLIPS))
-    assert origins(con, ["caption_spatial", "caption_merged"]) == {
+    assert caption_origins(stored_scores(pa.Table.from_pylist(rows, schema.CLIPS))) == {
         "caption_merged": {
             "models": {"llm": 5},
             "errors": [{"reason": "no_caption", "clips": 1, "example": "no_caption"}],

@@ -8,8 +8,8 @@ import av
 import numpy as np
 import pytest
 
-from curation._released.retime import retimed
 from curation.clips.clip import Stretch
+from tests.curation.clips.deliveries import retimed
 from tests.curation.footage.footage_videos import X264, curated, ffmpeg, joined
 from tests.sweeps import sweep
 

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from curation.clips.clip import MODES, Clip, ClipSpan
+from curation.clips.clip import MODES, ClipSpan, EncodedClip
 from curation.clips.cut import cut_clips
 from curation.clips.plan import plan
 from curation.clips.validate import failure_of
@@ -174,7 +174,7 @@ def test_parameter_sets_that_are_announced_once_reach_every_later_clip(tmp_path:
     second.write_bytes(second.read_bytes()[13:])
     info = probe(joined(tmp_path / "a.flv", first, second))
     (clip,) = cut_clips(info, plan(info, [], min_s=0.1, max_s=0.4).spans[-1:])
-    assert isinstance(clip, Clip), clip
+    assert isinstance(clip, EncodedClip), clip
     assert (clip.span.end_frame, {(each.width, each.height) for each in decoded(clip.data)}) == (70, {(128, 96)})
 
 
@@ -254,7 +254,7 @@ def test_a_frame_that_outlasts_the_maximum_is_lost_with_a_reason(tmp_path: Path)
 def test_the_last_check_names_what_is_wrong() -> None:
     def reason(info: VideoInfo, sizes: dict[int, tuple[int, int]]) -> str | None:
         span = ClipSpan(0, info.end_pts, 0, info.frames, 0)
-        clip = Clip(span, b"", info.frames, 64, 48, info.frames / info.duration_s, "vp9", False, 0.0)
+        clip = EncodedClip(span, b"", info.frames, 64, 48, info.frames / info.duration_s, "vp9", False, 0.0)
         frames = FilmFrames(info)
         frames.decoded_sizes = sizes
         failure = failure_of(clip, frames, 1, 5)

@@ -9,12 +9,11 @@ import pytest
 from av import VideoFrame
 from PIL import Image
 
-from curation._released.retime import retimed
 from curation.clips.clip import Stretch
 from curation.scoring.finished_clip import FinishedClip
 from curation.video.color import Color, to_rgb
 from model.data.decode import read_clip
-from tests.curation.clips.deliveries import cropped
+from tests.curation.clips.deliveries import cropped, retimed
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg
 from tests.media import film
 from tests.media.packaged import film_frames

@@ -13,6 +13,7 @@ from curation.scoring.finished_clip import FinishedClip
 from curation.video.decode import decode, decode_ranges
 from curation.video.probe import probe
 from tests.curation.clips.clip_proof import psnr, span
+from tests.curation.clips.film_info import is_vfr, start_s
 from tests.curation.footage.footage_videos import curated, decoded, ffmpeg
 from tests.media import Join, Shot, make_film
 from tests.sweeps import sweep
@@ -90,7 +91,7 @@ def test_b_frames_without_times_are_cut_in_display_order(two_shots: Path, tmp_pa
 def test_h264_that_was_copied_into_avi_has_its_own_rate(two_shots: Path, tmp_path: Path) -> None:
     first = ffmpeg(f"-i {two_shots} {_X264}", tmp_path / "a.mp4")
     info = probe(ffmpeg(f"-i {first} -c copy", tmp_path / "a.avi"))
-    assert (info.nominal_rate, info.is_vfr, info.start_s, info.duration_s) == (25, False, 0, _FRAMES / 25)
+    assert (info.nominal_rate, is_vfr(info), start_s(info), info.duration_s) == (25, False, 0, _FRAMES / 25)
 
 
 def test_only_the_part_of_a_joined_video_that_lacks_times_gets_new_ones(two_shots: Path, tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ import pytest
 from curation.video.audio import clip_audio, source_audio
 from curation.video.probe import probe
 from pipelines.spec import SpecError, parse_spec
+from tests.curation.clips.film_info import start_s
 from tests.curation.footage.footage_videos import X264, curated, ffmpeg, joined
 
 VIDEO = "-f lavfi -i testsrc2=s=64x48:r=25:d=1"
@@ -116,7 +117,7 @@ def test_audio_that_starts_late_is_found(tmp_path, name, options):
     assert (source["reason"], source["lost_error_s"]) == (None, 0)
     assert [pitch(clip) for clip in clips] == [None] * (len(clips) - 1) + [1000]
     info = probe(path)
-    assert next(source_audio(info, 8000)).start_s - info.start_s == pytest.approx(95, abs=0.3)
+    assert next(source_audio(info, 8000)).start_s - start_s(info) == pytest.approx(95, abs=0.3)
 
 
 def test_audio_that_a_later_part_of_a_recording_adds_is_found(tmp_path):

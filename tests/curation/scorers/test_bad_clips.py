@@ -13,7 +13,6 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
@@ -23,9 +22,6 @@ import numpy as np
 import pytest
 import torch
 
-from curation._released.model_stages import CaptionStage, FlowStage, ImageStage
-from curation._released.stages import Stage, run
-from curation._released.text_stage import TextStage
 from curation.errors import CannotScore
 from curation.scorers.faces import Faces
 from curation.scoring.batching import Batches
@@ -39,6 +35,7 @@ from curation.weights.registry import choose, load
 from pipelines.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, serving
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_siglip, tiny_video_blip, tiny_vlm
+from tests.curation.scorers.loaded_models import Scorers, text_scorer
 from tests.curation.scorers.test_faces import with_two_faces
 from tests.media import film_frames
 from tests.sweeps import with_long
@@ -60,7 +57,7 @@ def _little_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("curation.scorers.captions.merge.MAX_WORDS", 4)
 
 
-def raft(at: Path) -> Stage:
+def raft(at: Path) -> Scorers:
     ensure_torchvision()
     from torchvision.models.optical_flow import raft_small
 
@@ -68,13 +65,13 @@ def raft(at: Path) -> Stage:
     torch.save(raft_small(weights=None).state_dict(), at / "raft.pth")
     found = play("flow", "raft_small", at / "raft.pth")
     found._updates = 2
-    return FlowStage(found)
+    return Scorers(flow=found)
 
 
-def craft(at: Path) -> Stage:
+def craft(at: Path) -> Scorers:
     found = play("text", "craft")
     found._canvas_px = 32 * 32
-    return TextStage(found)
+    return text_scorer(found)
 
 
 def clip(at: Path) -> Any:
@@ -91,10 +88,10 @@ def video_blip(at: Path) -> Any:
     return play("caption_temporal", "videoblip_opt_2_7b", tiny_video_blip.folder(at / "videoblip", "opt"))
 
 
-def aesthetic(at: Path) -> Stage:
+def aesthetic(at: Path) -> Scorers:
     torch.manual_seed(0)
     torch.save({"weight": torch.randn(1, 48), "bias": torch.ones(1)}, at / "head.pth")
-    return ImageStage(similarity=clip(at), aesthetic=play("aesthetic", "laion_linear_vit_l14", at / "head.pth"))
+    return Scorers(similarity=clip(at), aesthetic=play("aesthetic", "laion_linear_vit_l14", at / "head.pth"))
 
 
 class Writer:
@@ -109,9 +106,9 @@ class Writer:
         return [self._words if min(np.shape(each)[-3:-1]) >= 32 else CannotScore("too_small", "") for each in shown]
 
 
-def merged(at: Path) -> Stage:
+def merged(at: Path) -> Scorers:
     merger = play("caption_merge", "smollm2_135m_bf16", tiny_language_model.folder(at / "llm"))
-    return CaptionStage(spatial=Writer("w1 w2 w3 w4"), temporal=Writer("w9 w8 w7"), merge=merger)
+    return Scorers(caption_spatial=Writer("w1 w2 w3 w4"), caption_temporal=Writer("w9 w8 w7"), caption_merge=merger)
 
 
 def served(role: str) -> Any:
@@ -128,55 +125,66 @@ def faces(at: Path) -> Any:
     choices = choose("off", {"faces": {"implementation": "yunet", "weights": str(at / "yunet.onnx")}})
     task = Task(scorer, tuple(scorer.columns), choices)
     with mock.patch.object(Faces, "load_role", return_value=model):
-        runner = in_this_process(task, Context(), {})
-    return SimpleNamespace(models=runner.models, apply=runner.run)
+        return in_this_process(task, Context(), {})
 
 
-STAGES: dict[str, Callable[[Path], Stage]] = {
+STAGES: dict[str, Callable[[Path], Scorers]] = {
     "curation.scorers.faces:YuNet": faces,
     "curation.scorers.text.text_area:CraftTextArea": craft,
-    "curation.scorers.text.text_area:PPOCRTextArea": lambda at: TextStage(play("text", "ppocr")),
-    "curation.scorers.text.fast_text:FastTextArea": lambda at: TextStage(play("text", "fast")),
+    "curation.scorers.text.text_area:PPOCRTextArea": lambda at: text_scorer(play("text", "ppocr")),
+    "curation.scorers.text.fast_text:FastTextArea": lambda at: text_scorer(play("text", "fast")),
     "curation.scorers.learned_flow.raft:RaftMotion": raft,
-    "curation.scorers.motion.dis_flow:DisMotion": lambda at: FlowStage(play("flow", "dis")),
-    "curation.scorers.motion.farneback_torch:FarnebackTorchMotion": lambda at: FlowStage(
-        play("flow", "farneback_torch")
+    "curation.scorers.motion.dis_flow:DisMotion": lambda at: Scorers(flow=play("flow", "dis")),
+    "curation.scorers.motion.farneback_torch:FarnebackTorchMotion": lambda at: Scorers(
+        flow=play("flow", "farneback_torch")
     ),
-    "curation.scorers.embedding.clip_embeddings:ClipSimilarity": lambda at: ImageStage(similarity=clip(at)),
-    "curation.scorers.embedding.siglip:Siglip": lambda at: ImageStage(
+    "curation.scorers.embedding.clip_embeddings:ClipSimilarity": lambda at: Scorers(similarity=clip(at)),
+    "curation.scorers.embedding.siglip:Siglip": lambda at: Scorers(
         similarity=play("similarity", "siglip2_b16", tiny_siglip.folder(at))
     ),
-    "curation.scorers.niqe.measure:LiveNiqe": lambda at: ImageStage(aesthetic=play("quality", "niqe")),
+    "curation.scorers.niqe.measure:LiveNiqe": lambda at: Scorers(quality=play("quality", "niqe")),
     "curation.scorers.aesthetic.heads:LaionAesthetic": aesthetic,
-    "curation.scorers.nsfw:OpenNsfw": lambda at: ImageStage(nsfw=play("nsfw", "open_nsfw")),
-    "curation.scorers.captions.coca:CocaCaptioner": lambda at: CaptionStage(spatial=coca(at)),
-    "curation.scorers.captions.videoblip:VideoBlipCaptioner": lambda at: CaptionStage(temporal=video_blip(at)),
-    "curation.scorers.captions.local:LocalCaptioner": lambda at: CaptionStage(
-        short=play("caption_short", "smolvlm2_500m", tiny_vlm.smolvlm(at))
+    "curation.scorers.nsfw:OpenNsfw": lambda at: Scorers(nsfw=play("nsfw", "open_nsfw")),
+    "curation.scorers.captions.coca:CocaCaptioner": lambda at: Scorers(caption_spatial=coca(at)),
+    "curation.scorers.captions.videoblip:VideoBlipCaptioner": lambda at: Scorers(caption_temporal=video_blip(at)),
+    "curation.scorers.captions.local:LocalCaptioner": lambda at: Scorers(
+        caption_short=play("caption_short", "smolvlm2_500m", tiny_vlm.smolvlm(at))
     ),
-    "curation.scorers.nsfw:_Classifier": lambda at: ImageStage(
+    "curation.scorers.nsfw:_Classifier": lambda at: Scorers(
         nsfw=play("nsfw", "falconsai_vit", tiny_vlm.classifier(at, "normal", "nsfw"))
     ),
-    "curation.scorers.captions.clip_merge:ClipMerger": lambda at: CaptionStage(
-        spatial=Writer("a brown dog"),
-        temporal=Writer("it runs away"),
-        merge=play("caption_merge", "clip_select", tiny_open_clip.folder(at, tiny_open_clip.CLIP)),
+    "curation.scorers.captions.clip_merge:ClipMerger": lambda at: Scorers(
+        caption_spatial=Writer("a brown dog"),
+        caption_temporal=Writer("it runs away"),
+        caption_merge=play("caption_merge", "clip_select", tiny_open_clip.folder(at, tiny_open_clip.CLIP)),
     ),
     "curation.scorers.captions.merge:CaptionMerger": merged,
-    "curation.scorers.captions.chat:ChatCaptioner": lambda at: CaptionStage(short=served("caption_short")),
-    "curation.scorers.captions.chat:ChatMerger": lambda at: CaptionStage(
-        spatial=Writer("a brown dog"), temporal=Writer("it runs away"), merge=served("caption_merge")
+    "curation.scorers.captions.chat:ChatCaptioner": lambda at: Scorers(caption_short=served("caption_short")),
+    "curation.scorers.captions.chat:ChatMerger": lambda at: Scorers(
+        caption_spatial=Writer("a brown dog"),
+        caption_temporal=Writer("it runs away"),
+        caption_merge=served("caption_merge"),
     ),
 }
 OF_FRAMES = [of_role for role, of_role in IMPLEMENTATIONS.items() if role not in ("speech", "transcript")]
 EVERY = {each.loads: each for of_role in OF_FRAMES for each in of_role.values()}
 
-UNDECODABLE, STAMP, ONE_FRAME, STRIP = range(4)
+UNDECODABLE, STAMP, ONE_FRAME, STRIP, ONLY_KEY_FRAMES = range(5)
 REASONS: dict[str, dict[int, str]] = {
-    "motion_flow": {UNDECODABLE: "not_a_video", STAMP: "too_small", ONE_FRAME: "too_short"},
-    "caption_temporal": {UNDECODABLE: "not_a_video", STAMP: "too_small", ONE_FRAME: "too_short"},
-    "caption_merged": {UNDECODABLE: "no_caption", STAMP: "no_caption"},
-    "caption_short": {UNDECODABLE: "not_a_video", STAMP: "too_small"},
+    "motion_flow": {
+        UNDECODABLE: "not_a_video",
+        STAMP: "too_small",
+        ONE_FRAME: "too_short",
+        ONLY_KEY_FRAMES: "not_a_video",
+    },
+    "caption_temporal": {
+        UNDECODABLE: "no_frames",
+        STAMP: "too_small",
+        ONE_FRAME: "too_short",
+        ONLY_KEY_FRAMES: "not_a_video",
+    },
+    "caption_merged": {UNDECODABLE: "no_frames", STAMP: "no_caption"},
+    "caption_short": {UNDECODABLE: "no_frames", STAMP: "too_small", ONLY_KEY_FRAMES: "not_a_video"},
     "aesthetic": {UNDECODABLE: "no_embedding", STAMP: "no_embedding"},
     "watermark": {UNDECODABLE: "no_frames", STAMP: "too_small", ONE_FRAME: "too_short"},
     "niqe": {UNDECODABLE: "no_frames", STAMP: "too_small", STRIP: "too_small"},
@@ -200,7 +208,7 @@ def finished(frames: Sequence[np.ndarray]) -> FinishedClip:
 
 
 @pytest.fixture(scope="module")
-def stage_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Stage]:
+def stage_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Scorers]:
     """The stage with a model, which is loaded once for both tests."""
     return cache(lambda loads: STAGES[loads](tmp_path_factory.mktemp("weights")))
 
@@ -218,6 +226,7 @@ def odd_clips(shot: list[np.ndarray]) -> list[FinishedClip]:
         finished(resized(shot, 16, 16)),
         finished(resized(shot[:1], 192, 192)),
         finished(resized(shot, 256, 64)),
+        FinishedClip({"clip_id": "x", "duration_s": 1.0}, b"not a film", b"", resized(shot[::9], 192, 192)),
         finished(resized(shot, 192, 192)),
     ]
 
@@ -239,14 +248,16 @@ def test_every_model_of_the_registry_is_here() -> None:
     ),
 )
 def test_what_a_model_cannot_take_is_an_error_and_never_a_number(
-    loads: str, odd_clips: list[FinishedClip], stage_of: Callable[[str], Stage]
+    loads: str, odd_clips: list[FinishedClip], stage_of: Callable[[str], Scorers]
 ) -> None:
     stage, clips = stage_of(loads), copy.deepcopy(odd_clips)
-    run(stage, clips)
+    stage.run(clips)
     for column, model in stage.models.items():
+        if column == "caption_flaw":  # no model's
+            continue
         expected = REASONS.get(column, OTHERS)
         if model == "writer":
-            expected = {UNDECODABLE: "no_frames" if column == "caption_spatial" else "not_a_video", STAMP: "too_small"}
+            expected = OTHERS if column == "caption_spatial" else OTHERS | {ONLY_KEY_FRAMES: "not_a_video"}
         for k, each in enumerate(clips):
             value, error = each.row.get(column), each.row.get(f"{column}_error")
             assert (value is None) != (error is None), column
@@ -266,7 +277,7 @@ def test_what_a_model_cannot_take_is_an_error_and_never_a_number(
 def test_out_of_gpu_memory_halves_the_batch_says_so_and_changes_no_score(
     loads: str,
     shot: list[np.ndarray],
-    stage_of: Callable[[str], Stage],
+    stage_of: Callable[[str], Scorers],
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -274,7 +285,7 @@ def test_out_of_gpu_memory_halves_the_batch_says_so_and_changes_no_score(
     small = resized(shot, 160, 68)
     plenty = [finished(small), finished(small[:15])]
     scarce = copy.deepcopy(plenty)  # x264 does not give the same bytes twice
-    run(stage, plenty)
+    stage.run(plenty)
     roomy = Batches.map
 
     def cramped(self: Batches, call: Callable[[Any], Any], items: Sequence[Any], *most: Any) -> list[Any]:
@@ -287,7 +298,7 @@ def test_out_of_gpu_memory_halves_the_batch_says_so_and_changes_no_score(
 
     monkeypatch.setattr(Batches, "map", cramped)
     with caplog.at_level(logging.WARNING, logger="curation"):
-        run(stage, scarce)
+        stage.run(scarce)
     assert "out of GPU memory with a batch of" in caplog.text
     for one, other in zip(plenty, scarce, strict=True):
         assert one.row.keys() == other.row.keys()

@@ -7,21 +7,23 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from curation._released.flaws import flaw_columns
-from curation._released.model_stages import CaptionStage, FlowStage, ImageStage
-from curation._released.stages import run
 from curation.dataset.schema import CLIPS
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.captions.coca import CocaCaptioner
 from curation.scorers.embedding.clip_embeddings import ClipSimilarity
+from curation.scorers.flaws.scorer import Flaws
 from curation.scorers.motion.dis_flow import DisMotion
 from curation.scorers.niqe.measure import LiveNiqe
 from curation.scorers.nsfw import OpenNsfw
 from curation.scorers.text.watermark import watermark_columns
 from curation.scoring.finished_clip import FinishedClip
+from curation.scoring.plan import Task
+from curation.scoring.runner import in_this_process
+from curation.scoring.scorer import Context
 from curation.video.clip_frames import sample_clip
 from tests.curation import tiny_open_clip
 from tests.curation.clip_bytes import mp4
+from tests.curation.scorers.loaded_models import Scorers
 from tests.media import film_frames
 
 
@@ -67,7 +69,7 @@ def test_sampling_a_clip_gives_times_and_size(shot_bytes: bytes) -> None:
 
 
 def test_flow_stage_scores_good_clips_and_says_why_not_the_others(clips: list[FinishedClip]) -> None:
-    run(FlowStage(DisMotion()), clips)
+    Scorers(flow=DisMotion()).run(clips)
     good, undecodable, one_frame, tiny, gated = (each.row for each in clips)
     assert good["motion_flow"] > 0.05
     assert "motion_flow_error" not in good
@@ -86,26 +88,26 @@ def test_flow_stage_takes_the_small_frames_that_travel_where_they_are_large_enou
     travelling.data = b"not a film"
     travelling.small = sample_clip(shot_bytes, 2.0, 128)
     smaller.small = sample_clip(shot_bytes, 2.0, 64)
-    run(FlowStage(DisMotion()), [decoded, travelling, smaller])
+    Scorers(flow=DisMotion()).run([decoded, travelling, smaller])
     assert travelling.row["motion_flow"] == pytest.approx(decoded.row["motion_flow"])
     assert smaller.row["motion_flow"] == pytest.approx(decoded.row["motion_flow"])
 
 
-def test_flaws_are_columns_with_a_value_or_a_reason(shot: np.ndarray) -> None:
-    good = flaw_columns(shot[::12], np.full(len(shot[::12]), 0.5))
-    assert (good["black"], good["frozen"], good["picture_area"], good["crop_right"]) == (0.0, 0.0, 1.0, 1.0)
-    short, none = flaw_columns(shot[:1], np.full(1, 0.5)), flaw_columns(shot[:0], np.zeros(0))
-    assert short["frozen_error"] == "too_short"
-    assert none["black_error"] == "no_frames"
-    for columns in (good, short, none):
-        for name in ("black", "frozen", "picture_area"):
-            assert_one_of_value_and_error(columns, name)
+def test_flaws_are_columns_with_a_value_or_a_reason(clips: list[FinishedClip]) -> None:
+    in_this_process(Task(Flaws(), Flaws.columns, {}), Context(), {}).run(clips)
+    good, undecodable, one_frame, *_ = (each.row for each in clips)
+    assert (good["black"], good["frozen"]) == (0.0, 0.0)
+    assert one_frame["frozen_error"] == "too_short"
+    assert undecodable["black_error"] == "not_a_video"
+    for row in (good, undecodable, one_frame):
+        for name in ("black", "frozen"):
+            assert_one_of_value_and_error(row, name)
 
 
 def test_image_stage_scores_good_clips_and_says_why_not_the_others(
     clips: list[FinishedClip], similarity: ClipSimilarity
 ) -> None:
-    run(ImageStage(similarity=similarity, aesthetic=LiveNiqe(), nsfw=OpenNsfw()), clips)
+    Scorers(similarity=similarity, quality=LiveNiqe(), nsfw=OpenNsfw()).run(clips)
     good, undecodable, _, tiny, gated = (each.row for each in clips)
     assert len(good["embedding"]) == 3 * 512
     assert len(good["nsfw"]) == len(good["niqe"]) == 3
@@ -118,7 +120,7 @@ def test_image_stage_scores_good_clips_and_says_why_not_the_others(
 
 def test_what_is_not_finite_is_an_error_and_no_value(clips: list[FinishedClip]) -> None:
     class Overflowing:
-        name, takes, score_name = "overflowing", "frames", "aesthetic"
+        name = "overflowing"
 
         def embed_images(self, frames: list[np.ndarray]) -> np.ndarray:
             return np.full((len(frames), 2), np.nan, np.float32)
@@ -126,8 +128,8 @@ def test_what_is_not_finite_is_an_error_and_no_value(clips: list[FinishedClip]) 
         def score(self, frames: list[np.ndarray]) -> np.ndarray:
             return np.full(len(frames), np.inf, np.float32)
 
-    run(ImageStage(similarity=Overflowing(), aesthetic=Overflowing()), clips)
-    for column in ("embedding", "aesthetic"):
+    Scorers(similarity=Overflowing(), quality=Overflowing()).run(clips)
+    for column in ("embedding", "niqe"):
         assert_one_of_value_and_error(clips[0].row, column)
         assert clips[0].row[f"{column}_error"] == "non_finite"
 
@@ -138,14 +140,6 @@ def test_watermark_columns_are_a_value_or_a_reason(shot: np.ndarray) -> None:
     assert watermark_columns(frames, [[], [], []]) == {"watermark": 0.0}
     assert watermark_columns(frames[:1], [[box]]) == {"watermark_error": "too_short"}
     assert watermark_columns([shot[0]] * 3, [[box]] * 3) == {"watermark_error": "still"}
-
-
-def test_an_embedding_head_needs_embeddings() -> None:
-    class Head:
-        takes, name = "embeddings", "head"
-
-    with pytest.raises(ValueError, match="needs a similarity model"):
-        ImageStage(aesthetic=Head())
 
 
 class Scripted:
@@ -161,8 +155,8 @@ def test_caption_stage_captions_and_compares(
     clips: list[FinishedClip], similarity: ClipSimilarity, tmp_path: Path
 ) -> None:
     coca = CocaCaptioner(weights=[tiny_open_clip.folder(tmp_path / "coca", tiny_open_clip.COCA)], max_tokens=7)
-    run(CaptionStage(spatial=coca, temporal=Scripted()), clips)
-    run(ImageStage(similarity=similarity, captions=["spatial", "temporal"]), clips)
+    Scorers(caption_spatial=coca, caption_temporal=Scripted()).run(clips)
+    Scorers(similarity=similarity, stored=["caption_spatial", "caption_temporal"]).run(clips)
     good, undecodable, one_frame, tiny, gated = (each.row for each in clips)
     for row in (good, undecodable, one_frame, tiny):
         assert_one_of_value_and_error(row, "caption_spatial")
@@ -180,8 +174,8 @@ def test_caption_stage_captions_and_compares(
 
 
 def test_the_columns_can_be_stored(clips: list[FinishedClip], similarity: ClipSimilarity) -> None:
-    run(CaptionStage(temporal=Scripted()), clips)
-    run(ImageStage(similarity=similarity, nsfw=OpenNsfw(), captions=["temporal"]), clips)
+    Scorers(caption_temporal=Scripted()).run(clips)
+    Scorers(similarity=similarity, nsfw=OpenNsfw(), stored=["caption_temporal"]).run(clips)
     table = pa.Table.from_pylist([each.row for each in clips], schema=CLIPS)
     assert table["embedding"][0].as_py() == clips[0].row["embedding"]
     for each in clips:

@@ -12,7 +12,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from curation._released.text_stage import TextStage
 from curation.dataset.segment import Segment
 from curation.scorers.flaws.stillness import still_fraction
 from curation.scorers.overlays._crop import Cropper, free_rectangles
@@ -29,6 +28,7 @@ from curation.scorers.text.text_area import PPOCRTextArea
 from curation.scoring.finished_clip import FinishedClip
 from curation.source import SourceSettings, SourceStage
 from curation.stored_clip import StoredClipStage
+from tests.curation.scorers.loaded_models import text_scorer
 from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 from tests.media.packaged import film, rgb
 from tests.sweeps import with_long
@@ -344,7 +344,7 @@ def test_text_area_is_per_frame_and_also_measured_inside_the_crop() -> None:
     write(frames[2:], "THE END OF IT", 100, 270, 1.4)
     row = {"crop_area": 0.75, "clean_left": 0, "clean_top": 0, "clean_right": 1, "clean_bottom": 0.75}
     clip = FinishedClip(row, b"", b"", list(frames))
-    TextStage(FastTextArea()).apply([clip])
+    text_scorer(FastTextArea(), ["crop_area"]).run([clip])
     assert clip.row["text_area"] == [0, 0, pytest.approx(0.07, abs=0.025)]
     assert clip.row["text_area_cropped"] == [0, 0, 0]
 
@@ -355,7 +355,7 @@ def test_text_area_is_also_measured_outside_the_mask_of_each_frame() -> None:
     row = {"picture_area": 1, "crop_left": 0, "crop_top": 0, "crop_right": 1, "crop_bottom": 1}
     box = {"left": 0, "top": 0.75, "right": 1, "bottom": 1, "start_s": 0.5, "end_s": 2, "probability": 0.9}
     clip = FinishedClip(row | {"overlay_boxes": [box], "duration_s": 2, "frames": 50}, b"", b"", list(frames))
-    TextStage(FastTextArea()).apply([clip])
+    text_scorer(FastTextArea(), ["overlay_area"]).run([clip])
     assert clip.row["text_area_masked"] == [pytest.approx(0.07, abs=0.025), 0, 0]
 
 
@@ -399,7 +399,7 @@ def test_a_fixed_logo_has_the_same_box_in_all_shots_that_show_it() -> None:
     shots = [luma("bikes.mp4", first).copy() for first in (76, 137, 187)]
     for frames in shots:
         write(frames, "HOME 2:1", 20, 35)
-    source = source_layout(np.concatenate(shots), has_cuts=True)
+    source = source_layout(np.concatenate(shots))
     (box,) = {tuple(findings(frames, source).overlays) for frames in shots}
     assert len(box) == 1
     assert clean(luma(*SHOTS[1]), source) == FRAME

@@ -4,7 +4,7 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.scorers.duplicates.groups import clip_vectors, near_duplicates, threshold_of
+from curation.scorers.duplicates.groups import clip_vectors, threshold_of
 from curation.scorers.embedding.clip_embeddings import ClipSimilarity, caption_similarity
 from curation.weights.registry import choose, load, name_of
 from tests.media import film_frames
@@ -47,9 +47,8 @@ def test_a_sentence_is_nearest_to_the_shot_that_it_tells_of(clip: ClipSimilarity
 
 def test_a_copy_of_a_shot_is_a_near_duplicate_and_another_shot_is_not(vectors: np.ndarray) -> None:
     threshold = threshold_of("clip_vit_b32_openai")
-    found = near_duplicates(vectors, ["a", "b", "c", "d", "e", "copy"], [6, 5, 4, 3, 2, 1], threshold=threshold)
-    assert [each.duplicate for each in found] == [False] * 5 + [True]
-    assert found[-1].of == "a"
+    pairs = np.argwhere(np.triu(vectors @ vectors.T, 1) >= threshold)
+    assert pairs.tolist() == [[0, 5]]  # the first shot and its copy
 
 
 @pytest.mark.long

@@ -11,13 +11,12 @@ import numpy as np
 import pytest
 from PIL import Image, ImageDraw, ImageFont
 
-from curation._released.stages import run
-from curation._released.text_stage import TextStage
 from curation.errors import CannotScore
 from curation.scorers.text.text_area import Polygon, PPOCRTextArea
 from curation.scorers.text.text_look import SURELY, TextLook
 from curation.scoring.finished_clip import FinishedClip
 from tests.curation.scorers.drawn_text import with_text
+from tests.curation.scorers.loaded_models import text_scorer
 from tests.media import film_frames
 
 pytestmark = pytest.mark.usefixtures("each_frame_once")
@@ -105,7 +104,7 @@ def test_a_row_says_which_frames_the_detector_has_seen(look: TextLook, film: np.
     shown = [[film[0], titled, titled], [film[0]] * 3, [stamp] * 3]
     clips = [FinishedClip({"clip_id": str(k)}, b"", b"", frames) for k, frames in enumerate(shown)]
     detector = Counting()
-    run(TextStage(detector, look=look), clips)
+    text_scorer(detector, look=look).run(clips)
     first, second, small = (clip.row for clip in clips)
     area = first["text_area"][1]
     assert first["text_area"] == [0.0, area, area]
@@ -121,7 +120,7 @@ def test_a_row_says_which_frames_the_detector_has_seen(look: TextLook, film: np.
 def test_a_clip_does_not_take_the_text_of_the_one_before(look: TextLook, film: np.ndarray) -> None:
     titled = with_text(film[0], 0.1)[0]
     detector = Counting()
-    run(TextStage(detector, look=look), [FinishedClip({}, b"", b"", [titled] * 3) for _ in range(2)])
+    text_scorer(detector, look=look).run([FinishedClip({}, b"", b"", [titled] * 3) for _ in range(2)])
     assert len(detector.asked) == 2
 
 
@@ -135,14 +134,14 @@ def test_text_is_measured_without_torch_and_with_another_malloc() -> None:
     """Torch takes seconds to import, in each process of a job that is over in half a minute."""
     script = (
         "import sys, cv2, numpy as np\n"
-        "from curation.dataset.segment import FinishedClip\n"
+        "from curation.scoring.finished_clip import FinishedClip\n"
         "from curation.scorers.text.text_area import CraftTextArea\n"
         "from curation.scorers.text.text_look import TextLook\n"
-        "from curation._released.text_stage import TextStage\n"
+        "from tests.curation.scorers.loaded_models import text_scorer\n"
         "frame = np.full((96, 160, 3), 60, np.uint8)\n"
         "cv2.putText(frame, 'TITLE', (30, 60), cv2.FONT_HERSHEY_SIMPLEX, 1, (240, 240, 240), 3)\n"
         "clip = FinishedClip({}, b'', b'', [frame] * 3)\n"
-        "TextStage(CraftTextArea(threads=1), look=TextLook()).apply([clip])\n"
+        "text_scorer(CraftTextArea(threads=1), look=TextLook()).run([clip])\n"
         "assert min(clip.row['text_area']) > 0.1, clip.row\n"
         "assert not {'torch', 'rapidocr'} & sys.modules.keys()\n"
     )

@@ -5,7 +5,7 @@ from pathlib import Path
 import av
 import pytest
 
-from curation.clips.clip import Clip
+from curation.clips.clip import EncodedClip
 from curation.clips.cut import cut_clips
 from curation.clips.keys import entry_frames
 from curation.video import bitstream
@@ -59,7 +59,7 @@ def test_a_splice_in_hevc_is_marked_and_carries_its_sets(tmp_path: Path) -> None
     )
     info = probe(tmp_path / "film.mp4")
     (clip,) = cut_clips(info, [span(info, 5, 60)])
-    assert isinstance(clip, Clip)
+    assert isinstance(clip, EncodedClip)
     (tmp_path / "clip.mp4").write_bytes(clip.data)
     kinds = []
     with av.open(str(tmp_path / "clip.mp4")) as container:

@@ -9,7 +9,7 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips.clip import Clip, Mode
+from curation.clips.clip import EncodedClip, Mode
 from curation.clips.cut import cut_clips
 from curation.clips.plan import plan
 from curation.video.decode import decode
@@ -44,6 +44,6 @@ def test_clips_show_what_the_source_shows(video: Path, mode: Mode, count: int) -
     assert len(spans) == count
     for span in spans:
         (clip,) = cut_clips(info, [span], mode=mode)
-        assert isinstance(clip, Clip)
+        assert isinstance(clip, EncodedClip)
         assert (clip.copied_s > 0) == (mode == "keyframe")
         assert np.abs(played(clip.data) - source[span.start_frame : span.end_frame]).mean() < 2

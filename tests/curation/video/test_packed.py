@@ -7,7 +7,7 @@ import av
 import numpy as np
 import pytest
 
-from curation.clips.clip import MODES, Clip, Mode
+from curation.clips.clip import MODES, EncodedClip, Mode
 from curation.clips.cut import cut_clips
 from curation.video.decode import decode
 from curation.video.info import VideoInfo
@@ -63,7 +63,7 @@ def test_clips_show_the_frames_in_order(packed: VideoInfo, mode: Mode, tmp_path:
     first = keys[1] - 3 if mode != "keyframe" else keys[1] - 1  # its last frame may be stored after the next key frame
     spans = [span(packed, 0, first), span(packed, keys[1], packed.frames, 1)]
     for clip in cut_clips(packed, spans, mode=mode):
-        assert isinstance(clip, Clip), clip
+        assert isinstance(clip, EncodedClip), clip
         got = shown(clip, packed, tmp_path)
         start, end = clip.span.start_frame, clip.span.end_frame
         assert got.times == [(int(at) - clip.span.start_pts) * packed.time_base for at in packed.pts[start:end]]

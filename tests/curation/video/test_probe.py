@@ -16,6 +16,7 @@ import pytest
 from curation.errors import CannotDecode
 from curation.video.decode import decode
 from curation.video.probe import packets_of, probe
+from tests.curation.clips.film_info import is_vfr, start_s
 from tests.media import Join, Labels, Shot, film, make_film
 
 SHOTS = (Shot("bikes.1", 30), Shot("carphone", 26, mirror=True))
@@ -55,7 +56,7 @@ def test_frame_times_are_those_that_were_encoded(tmp_path: Path, name: str, enco
     assert info.frames == labels.frames == frames_by_ffmpeg(labels.path)
     assert np.allclose(info.times_s, labels.pts_s, atol=0.0011)  # Matroska counts in milliseconds
     assert np.all(np.diff(info.pts) > 0)
-    assert info.is_vfr == bool(encoding.get("vfr"))
+    assert is_vfr(info) == bool(encoding.get("vfr"))
     assert sorted(info.decode_rank) == list(range(info.frames))
 
 
@@ -84,7 +85,7 @@ def test_start_bit_depth_and_audio(tmp_path: Path) -> None:
     info = probe(made(tmp_path, audio_s=3.0, start_s=1.0, codec="libx265", ten_bit=True).path)
     assert info.codec == "hevc"
     assert info.bit_depth == 10
-    assert info.start_s == pytest.approx(1.0, abs=0.05)
+    assert start_s(info) == pytest.approx(1.0, abs=0.05)
     assert info.audio is not None
     assert info.audio.codec == "aac"
     assert info.audio.duration_s == pytest.approx(3.0, abs=0.1)
@@ -113,7 +114,7 @@ def test_a_film_of_one_frame_has_a_duration(tmp_path: Path) -> None:
     info = probe(make_film(tmp_path / "one.mp4", [Shot("bikes.1", 1)], []).path)
     assert info.frames == 1
     assert info.duration_s > 0
-    assert not info.is_vfr
+    assert not is_vfr(info)
 
 
 @pytest.mark.parametrize(
@@ -198,7 +199,7 @@ def test_a_video_is_read_on_where_its_timestamps_start_again(tmp_path: Path) -> 
     path = tmp_path / "joined.ts"
     path.write_bytes(parts[0] + parts[1])
     info = probe(path)
-    assert (info.frames, info.duration_s, info.is_vfr) == (210, 8.4, False)
+    assert (info.frames, info.duration_s, is_vfr(info)) == (210, 8.4, False)
     assert "start again after 4.8 s" in info.note
     assert [number for number, _ in decode(info)] == list(range(210))
     assert probe(tmp_path / "bunny.ts").note == ""

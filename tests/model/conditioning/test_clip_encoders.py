@@ -8,7 +8,7 @@ import torch
 from torch import Tensor, nn
 
 from model.conditioning.image import OpenClipImageEncoder, TransformersImageEncoder
-from model.conditioning.open_clip_weights import EncoderError, load_tower, open_clip_model, save_tower
+from model.conditioning.open_clip_weights import EncoderError, load_tower, save_tower
 from model.conditioning.resize import clip_pixels, resize_antialiased
 from model.conditioning.text import OpenClipTextEncoder, TransformersTextEncoder, tokenize, warn_of_cut_prompts
 from tests.model.conditioning.images import smooth_image
@@ -158,13 +158,6 @@ def test_tokens_are_clips():
     assert tokens[0, :5].tolist() == [49406, 320, 1929, 49407, 0]
     assert tokenize(["word " * 100]).shape == (1, 77)
     assert tokenize(["word " * 100])[0, -1] == 49407
-
-
-def test_encoders_without_weights_are_refused(tmp_path):
-    with pytest.raises(EncoderError, match="no model 'ViT-Z'"):
-        open_clip_model("ViT-Z", "whatever")
-    with pytest.raises(EncoderError, match="ViT-B-32"):
-        open_clip_model("ViT-B-32", str(tmp_path / "missing.safetensors"))
 
 
 @pytest.mark.parametrize("tower", ["image", "text"])

@@ -3,8 +3,9 @@
 import pytest
 import torch
 
-from model.conditioning.latents import KLAutoencoder, decode_video, encode_condition, encode_video
+from model.conditioning.latents import KLAutoencoder, decode_video
 from tests.model.conditioning.images import smooth_image
+from tests.model.conditioning.videos import encode_video
 
 pytestmark = pytest.mark.quick
 
@@ -29,7 +30,7 @@ def test_the_conditioning_frame_is_the_mode_unscaled(kl_autoencoders, kind):
     image = smooth_image(2, 3, 64, 48)
     with torch.no_grad():
         posterior = autoencoder.model.encode(image).latent_dist
-    assert torch.equal(encode_condition(autoencoder, image), posterior.mean)
+    assert torch.equal(autoencoder.encode(image), posterior.mean)
     video = image.unsqueeze(0)
     torch.testing.assert_close(encode_video(autoencoder, video)[0], posterior.mean * 0.18215)
     drawn = encode_video(autoencoder, video, sample=True, generator=torch.Generator().manual_seed(0))[0]

@@ -7,9 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from model.data.order import BatchPlan, EpochOrder, micro_batches
+from model.data.order import BatchPlan, micro_batches
 from model.data.randomness import Purpose, Streams
 from tests.examples import examples
+from tests.model.data.small_dataset import order_over
 
 pytestmark = pytest.mark.quick
 
@@ -18,17 +19,17 @@ pytestmark = pytest.mark.quick
 @given(st.lists(st.integers(1, 9), min_size=1, max_size=12), st.integers(1, 5), st.integers(0, 2**31))
 def test_an_epoch_visits_every_sample_once(counts: list[int], window: int, seed: int) -> None:
     shards = np.repeat(np.arange(len(counts)), counts)
-    order = EpochOrder.over(np.arange(len(shards)) * 7, shards, Streams(seed), window_shards=window)
+    order = order_over(np.arange(len(shards)) * 7, shards, Streams(seed), window_shards=window)
     epochs = [[order[e * len(order) + i] for i in range(len(order))] for e in range(3)]
     assert all(sorted(epoch) == sorted((np.arange(len(shards)) * 7).tolist()) for epoch in epochs)
 
 
 def test_order_differs_between_epochs_and_seeds_and_stays_in_windows() -> None:
     shards = np.repeat(np.arange(20), 10)
-    order = EpochOrder.over(np.arange(200), shards, Streams(1), window_shards=4)
+    order = order_over(np.arange(200), shards, Streams(1), window_shards=4)
     first, second = ([order[e * 200 + i] for i in range(200)] for e in (0, 1))
     assert first != second
-    assert first != [EpochOrder.over(np.arange(200), shards, Streams(2), window_shards=4)[i] for i in range(200)]
+    assert first != [order_over(np.arange(200), shards, Streams(2), window_shards=4)[i] for i in range(200)]
     assert all(len(set(shards[first[i : i + 40]])) == 4 for i in range(0, 200, 40)), "40 samples come from 4 shards"
 
 
@@ -36,7 +37,7 @@ def test_order_differs_between_epochs_and_seeds_and_stays_in_windows() -> None:
 @given(st.lists(st.integers(1, 50), min_size=1, max_size=5), st.integers(1, 7), st.integers(0, 99))
 def test_every_bucket_gives_its_stream_in_order_and_its_share(sizes_: list[int], batch: int, seed: int) -> None:
     streams = Streams(seed)
-    orders = [EpochOrder.over(np.arange(n), np.zeros(n, int), streams, stream=i) for i, n in enumerate(sizes_)]
+    orders = [order_over(np.arange(n), np.zeros(n, int), streams, stream=i) for i, n in enumerate(sizes_)]
     plan = BatchPlan(orders, batch, streams)
     taken = [0] * len(orders)
     for step in range(60):

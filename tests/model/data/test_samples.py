@@ -18,7 +18,7 @@ from model.data.dataset import ClipDataset, Source
 from model.data.decode import CannotRead, pick_frames, read_clip
 from model.data.decode import read_image as decode_image
 from model.data.loader import load_batches
-from model.data.order import BatchPlan, EpochOrder
+from model.data.order import BatchPlan
 from model.data.randomness import Streams
 from model.data.selection import Wanted, select
 from model.data.shards import DataError, SampleError
@@ -26,7 +26,7 @@ from model.data.table import SampleTable
 from model.video_io import read_image, to_bytes
 from tests.examples import examples
 from tests.media import Shot, make_film
-from tests.model.data.small_dataset import small_dataset
+from tests.model.data.small_dataset import order_over, shard_of_samples, small_dataset
 from tests.model.training.training_shards import clip, encode, moving_square, write_shard
 
 pytestmark = pytest.mark.quick
@@ -151,7 +151,7 @@ def test_images_are_clips_of_one_frame(tmp_path: Path) -> None:
     table = SampleTable.open([str(tmp_path)])
     assert len(select(table, Wanted(1, (3, 30))).samples) == 1
     streams = Streams(0)
-    plan = BatchPlan([EpochOrder.over(np.arange(1), table.shard, streams)], 1, streams)
+    plan = BatchPlan([order_over(np.arange(1), shard_of_samples(table), streams)], 1, streams)
     dataset = ClipDataset(
         [Source(Bucket(1, 48, 64, True), table)], plan, streams, rates_fps=(3.0, 30.0), random_crop=False,
         caption_weights={},

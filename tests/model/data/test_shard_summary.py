@@ -78,8 +78,8 @@ def test_order_and_fingerprint_are_those_of_earlier_checkpoints(folder: Path) ->
     assert (described(before), before.fingerprint) == RECORDED
     summarize(folder)
     after = opened(folder)
-    assert (described(after), after.fingerprint_like(before.fingerprint)) == RECORDED
-    assert before.fingerprint_like(after.fingerprint) == after.fingerprint != before.fingerprint
+    assert (described(after), after.shards.fingerprint(before.fingerprint)) == RECORDED
+    assert before.shards.fingerprint(after.fingerprint) == after.fingerprint != before.fingerprint
 
 
 def test_the_first_batch_opens_one_window_of_indexes(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -109,7 +109,7 @@ def test_a_shard_that_changed_since_the_summary_is_named(folder: Path) -> None:
     with pytest.raises(ShardError, match=r"000005\.tar: changed since summary.parquet.*train index --summary"):
         described(opened(folder))
     summarize(folder)
-    assert opened(folder).fingerprint_like(before.fingerprint) != before.fingerprint
+    assert opened(folder).shards.fingerprint(before.fingerprint) != before.fingerprint
     (folder / "000007.tar").write_bytes(b"more")
     with pytest.raises(ShardError, match=r"000007\.tar: 4 bytes, but 0 when it was indexed"):
         opened(folder)

@@ -15,11 +15,11 @@ from fsspec.implementations.memory import MemoryFileSystem
 
 from model.data.buckets import Bucket
 from model.data.dataset import ClipDataset, Source
-from model.data.order import BatchPlan, EpochOrder
+from model.data.order import BatchPlan
 from model.data.randomness import Streams
 from model.data.shards import ShardError, find_shards, open_shard, read_member
 from model.data.table import SampleTable
-from tests.model.data.small_dataset import small_dataset
+from tests.model.data.small_dataset import order_over, shard_of_samples, small_dataset
 from tests.model.training.training_shards import clip, write_shard
 
 pytestmark = pytest.mark.quick
@@ -32,7 +32,7 @@ def test_shards_are_read_through_fsspec_by_range(shards: Path) -> None:
     local = small_dataset(shards)
     table = SampleTable.open(["memory://there"])
     streams = Streams(0, "test")
-    plan = BatchPlan([EpochOrder.over(np.arange(len(table)), table.shard, streams, window_shards=2)], 4, streams)
+    plan = BatchPlan([order_over(np.arange(len(table)), shard_of_samples(table), streams, window_shards=2)], 4, streams)
     far = ClipDataset(
         [Source(Bucket(4, 32, 32), table)], plan, streams, rates_fps=(3.0, 30.0), random_crop=True,
         caption_weights={"spatial": 0.5, "temporal": 0.5},

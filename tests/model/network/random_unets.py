@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import torch
+from torch._subclasses.fake_tensor import FakeTensorMode
 
 from curation.weights.unfilled import Unfilled
+from model.network.activation_memory import ActivationBytes, count_activations
+from model.network.key_layouts import SGM_PREFIX, sgm_keys
 from model.network.unet import UNetConfig, VideoUNet
+from model.network.weight_files import write_weights
 
 TINY = UNetConfig.tiny()
 MEDIUM = UNetConfig.tiny(
@@ -47,3 +53,44 @@ def inputs(config: UNetConfig, *, tokens: int, batch: int = 2, frames: int = 5, 
 
 def relative_difference(a: torch.Tensor, b: torch.Tensor) -> float:
     return ((a - b).abs().max() / b.abs().max()).item()
+
+
+def training_activations(
+    config: UNetConfig,
+    *,
+    frames: int,
+    height: int,
+    width: int,
+    batch: int = 1,
+    tokens: int = 1,
+    checkpointing: bool = True,
+    dtype: torch.dtype = torch.bfloat16,
+) -> ActivationBytes:
+    """Activations of one training step on a batch of latents.
+
+    Args:
+        height, width: of the latent (pixels / 8).
+        tokens: context tokens: 1 for image-to-video, 77 for text.
+    """
+    with FakeTensorMode():
+        default = torch.get_default_dtype()
+        torch.set_default_dtype(dtype)  # fake parameters cannot be converted in place
+        try:
+            with Unfilled():
+                unet = VideoUNet(config)
+        finally:
+            torch.set_default_dtype(default)
+        unet.enable_activation_checkpointing(checkpointing)
+        sample = torch.randn(batch, frames, config.in_channels, height, width, dtype=dtype)
+        context = torch.randn(batch, tokens, config.cross_attention_dim, dtype=dtype)
+        c_noise, ids = torch.zeros(batch), torch.zeros(batch, config.num_vector_ids)
+        units = [module for unit in unet.fsdp_units() for module in unit] if checkpointing else []
+        return count_activations(lambda: unet(sample, c_noise, context, ids), unet.parameters(), units)
+
+
+def save_sgm(unet: VideoUNet, path: Path) -> Path:
+    """Write the network as the `model.diffusion_model.` part of a generative-models checkpoint (safetensors)."""
+    state = unet.state_dict()
+    names = sgm_keys(state, unet.config)
+    write_weights({SGM_PREFIX + names[key]: value for key, value in state.items()}, path)
+    return path

@@ -7,13 +7,13 @@ import torch
 from torch import nn
 
 from model.network import attention
-from model.network.activation_memory import count_activations, training_activations
+from model.network.activation_memory import count_activations
 from model.network.attention import Attention, VideoTransformer
 from model.network.key_layouts import is_temporal
 from model.network.resnet import TemporalResBlock, VideoResBlock
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks.random_model import tiny_random_model
-from tests.model.network.random_unets import TINY, inputs, randomised, relative_difference
+from tests.model.network.random_unets import TINY, inputs, randomised, relative_difference, training_activations
 
 SMALL = UNetConfig.tiny()
 

@@ -8,7 +8,7 @@ import torch
 from safetensors import SafetensorError
 
 from model.conditioning.haar import HaarAutoencoder
-from model.conditioning.latents import decode_video, encode_condition, encode_video
+from model.conditioning.latents import decode_video
 from model.conditioning.motion import MotionBuckets
 from model.data.latents import autoencoder_hash
 from model.diffusion.guidance import LinearPredictionGuider, VanillaCFG
@@ -17,6 +17,7 @@ from model.errors import CheckpointError, ModelDirectoryError
 from model.tasks import ImageToVideo, Orbit, TextToVideo, VideoModel, model_directory
 from model.tasks.description import ModelDescription, published_image_to_video
 from model.tasks.random_model import tiny_random_model
+from tests.model.conditioning.videos import encode_video
 from tests.model.tasks.any_task import run
 
 
@@ -25,7 +26,7 @@ def test_a_stored_gain_strengthens_only_the_conditioning_latents(tmp_path):
     replace(plain, autoencoder=HaarAutoencoder(2, scaling_factor=1 / 8, gain=8)).save(tmp_path / "m")
     weak, strong = plain.autoencoder, VideoModel.load(tmp_path / "m").autoencoder
     video = torch.rand(1, 2, 3, 8, 8)
-    assert torch.equal(encode_condition(strong, video[0]), 8 * encode_condition(weak, video[0]))
+    assert torch.equal(strong.encode(video[0]), 8 * weak.encode(video[0]))
     assert torch.equal(encode_video(strong, video), encode_video(weak, video))
     assert torch.allclose(decode_video(strong, encode_video(strong, video)), video, atol=1e-6)
     assert autoencoder_hash(strong) != autoencoder_hash(weak)  # precomputed latents are unscaled

@@ -12,7 +12,6 @@ from model.diffusion.guidance import TrianglePredictionGuider
 from model.tasks import Interpolation, VideoModel
 from model.tasks import interpolation as interpolation_module
 from model.tasks.interpolation_mask import MaskEmbedding, ends_given
-from model.tasks.orbit import azimuths
 from model.tasks.sampling import FrameCountWarning, OutOfMemory
 from tests.model.tasks.any_task import FRAMES, QUICK, image, run
 
@@ -123,8 +122,6 @@ def test_orbit_appends_the_elevation(models):
     assert given["vector_ids"][0, 3] == 12.5
     assert not torch.equal(run(models["orbit"], elevation=0), run(models["orbit"], elevation=60))
     assert isinstance(models["orbit"].options().guider, TrianglePredictionGuider)
-    assert azimuths()[:2] == [0, pytest.approx(360 / 21)]
-    assert len(azimuths()) == 21
     with pytest.raises(ValueError, match="between -90 and 90"):
         run(models["orbit"], elevation=91)
 

@@ -22,6 +22,7 @@ from curation.dataset.schema import SOURCES
 from curation.decisions import by_part, distributions, other_columns
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import resolve
+from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import RulesError, parse_rules
 from curation.decisions.statistics import per_source, statistics
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -121,10 +122,10 @@ def test_corrections_choices_and_removals_give_the_same_in_parts(tmp_path: Path,
 
 @pytest.mark.parametrize("name", ["sharpness", "media_size", "text_area"])
 def test_every_rank_is_exact(large: Path, name: str) -> None:
-    parted, whole = whole_scores(open_catalog(large)), open_catalog(large).now().scores
+    parted = whole_scores(open_catalog(large))
     column = name + "|mean" * (parted.score(name).kind == "per_frame")
-    whole.score(name)
-    expected = np.sort(whole.column(column)[~np.isnan(whole.column(column))]).tolist()
+    values = np.concatenate(list(parted.map(PartScores.column, column, step="reading values")))
+    expected = np.sort(values[~np.isnan(values)]).tolist()
     parted.find_ranks((column, place) for place in range(len(expected)))
     assert [parted.ranked(column).at(place) for place in range(parted.ranked(column).count)] == expected
 

@@ -23,12 +23,11 @@ from pipelines.changes.merging.merge import Options, merge
 from pipelines.commands.main import main
 from pipelines.inputs.partition import Owner
 from pipelines.store import commit
-from pipelines.store.commit import without_timings
 from pipelines.store.small_sources import LOCATION_COLUMNS
 from tests.examples import examples
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import job
+from tests.pipelines.job.jobs import job, without_timings
 from tests.pipelines.job.kill_points import files, killed
 
 RULES = {"motion.coarse": {"drop_lowest": "30%"}, "copies": {"keep": "best"}}

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from curation.dataset.column_reader import SchemaError
-from pipelines._released.opening import open_scores
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.rows.journal import Edits, forget
+from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.rows.journal import CAPTION, Edits, forget
 from pipelines.choices import manual_edits
 from pipelines.export.shards.write import export
 from pipelines.search.find import Finder, Question
@@ -54,7 +54,7 @@ def test_an_edit_reaches_shards_exports_and_search_and_undo_restores_them(datase
     before, stored = members(dataset), originals(dataset)
     first, second = list(stored)[:2]
     export_for(dataset, Order("folder"), str(tmp_path / "set"))
-    manual_edits.set_captions(Edits(dataset), {first: " A zebra. "}, stored)
+    manual_edits.set_texts(Edits(dataset), CAPTION, {first: " A zebra. "}, stored)
     exchange_scores(dataset.storage.local())  # rewrites clips/, as rescoring does
     after = members(dataset)
     assert (after[f"{first}.txt"], after[f"{second}.txt"].decode()) == (b"A zebra.", stored[second])
@@ -63,7 +63,7 @@ def test_an_edit_reaches_shards_exports_and_search_and_undo_restores_them(datase
     for kind in (None, "long"):
         export_for(dataset, Order("folder", caption=kind), str(tmp_path / "set"))
         assert next((tmp_path / "set").rglob(f"{first}.txt")).read_text().strip() == "A zebra."
-    scores = open_scores(dataset)
+    scores = Snapshot(dataset).parts
     finder = Finder(dataset, scores)
     assert [row["clip_id"] for row in scores.rows(finder.find(Question("zebra"), 9).places)] == [first]
     assert len(finder.find(Question("animal"), 9).places) == 5
@@ -81,7 +81,7 @@ def test_the_bundled_trainer_draws_only_the_edit(tmp_path: Path, indexed: bool) 
     dataset = Dataset(make_dataset(tmp_path / "videos", clips=2, change=true_length))
     decide(dataset, {}, "default")
     first, second = stored = originals(dataset)
-    manual_edits.set_captions(Edits(dataset), {first: "A zebra."}, stored)
+    manual_edits.set_texts(Edits(dataset), CAPTION, {first: "A zebra."}, stored)
     export(dataset, "default")
     shards = dataset.storage.local("shards/default")
     for index in () if indexed else list(shards.glob("*index*")):
@@ -119,9 +119,9 @@ def test_an_edit_of_a_caption_that_has_changed_is_refused(dataset: Dataset) -> N
     stored = originals(dataset)
     clip_id = next(iter(stored))
     late = Edits(dataset).refresh()
-    manual_edits.set_captions(Edits(dataset), {clip_id: "Mine."}, stored, seen=stored[clip_id])
+    manual_edits.set_texts(Edits(dataset), CAPTION, {clip_id: "Mine."}, stored, seen=stored[clip_id])
     with pytest.raises(manual_edits.Conflict) as refused:
-        manual_edits.set_captions(late, {clip_id: "Yours."}, stored, seen=stored[clip_id])
+        manual_edits.set_texts(late, CAPTION, {clip_id: "Yours."}, stored, seen=stored[clip_id])
     assert refused.value.caption == edited(dataset)[clip_id] == "Mine."
 
 
@@ -160,7 +160,7 @@ def test_rules_name_tags(dataset: Dataset) -> None:
 
 
 def test_manual_choices_add_up_and_keep_the_rules(dataset: Dataset) -> None:
-    ids, scores = list(originals(dataset)), open_scores(dataset)
+    ids, scores = list(originals(dataset)), Snapshot(dataset).parts
     decide(dataset, {"height": {"min": 720}}, "default")
     manual_edits.choose(dataset, scores, "default", dict.fromkeys(ids[:3], "keep"))
     chosen = manual_edits.choose(dataset, scores, "default", {ids[0]: "drop", ids[1]: "", ids[3]: "keep"})
@@ -173,8 +173,8 @@ def test_manual_choices_add_up_and_keep_the_rules(dataset: Dataset) -> None:
 def test_forget_erases_a_clip_from_the_history_and_damage_is_named(dataset: Dataset) -> None:
     edits, stored = Edits(dataset), originals(dataset)
     gone, other = list(stored)[:2]
-    manual_edits.set_captions(edits, {gone: "Secret.", other: "Stays."}, stored)
-    manual_edits.set_captions(edits, {gone: "Newer."}, stored)
+    manual_edits.set_texts(edits, CAPTION, {gone: "Secret.", other: "Stays."}, stored)
+    manual_edits.set_texts(edits, CAPTION, {gone: "Newer."}, stored)
     forget(dataset, [gone])
     assert edits.refresh().captions().to_pylist() == [{"clip_id": other, "caption_edited": "Stays."}]
     assert "Secret" not in str([dataset.read_table(f"edits/0000000{n}.parquet").to_pylist() for n in (1, 2)])

@@ -50,7 +50,7 @@ def ids(clips):
 
 def queue_of(clips):
     now = clips.catalog.now()
-    return Queue(now.scores, now.edits, bounds_of(now.scores, clips.decision().record))
+    return Queue(now.parts, now.edits, bounds_of(now.parts, clips.decision().record))
 
 
 @pytest.mark.long
@@ -213,4 +213,4 @@ def test_a_kept_clip_whose_embeddings_drift_is_the_most_doubtful(tmp_path):
     clipmill.open(make_dataset(tmp_path, clips=4, sources=4, media=False, change=change)).save("default")
     queue = queue_of(clipmill.open(tmp_path))
     (place,) = queue.next(1)
-    assert queue.cue(place) == "another scene?"
+    assert queue.cues([place]) == ["another scene?"]

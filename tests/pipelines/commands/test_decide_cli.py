@@ -17,10 +17,10 @@ from curation.dataset.storage import Storage
 from curation.decisions import decide as decisions
 from curation.decisions.rules import Rule, Rules, RulesError
 from curation.decisions.score_columns import gather
-from pipelines._released.opening import open_scores
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions import files as decide_module
 from pipelines.catalog.decisions.diff import diff
+from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.commands.main import main
 from tests.pipelines.decisions import decide
 from tests.pipelines.full_disk import full_disk
@@ -151,7 +151,7 @@ def test_what_was_decided_can_be_read_back(root: Path) -> None:
     assert run("report", root, "--decision", "crossed").exit_code == 0
     for broken in (Rule("camera", labels=()), Rule("motion.coarse", min=1e300)):
         with pytest.raises(RulesError):
-            decide_module.write_decision(Dataset(root), open_scores(Dataset(root)), Rules((broken,)), "broken")
+            decide_module.write_decision(Dataset(root), Snapshot(Dataset(root)).parts, Rules((broken,)), "broken")
     assert "broken" not in decide_module.names(Dataset(root))
 
 

@@ -19,10 +19,11 @@ from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.inputs.found import Reading
-from pipelines.inputs.sources import InputError, find_described, find_sources
+from pipelines.inputs.sources import InputError, find_described
 from pipelines.spec.changes import stored_job
 from pipelines.spec.sections import Input
 from tests.cloud_stores import ACCOUNT
+from tests.pipelines.inputs.found_sources import find_sources
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 from tests.pipelines.service.service_rig import Rig

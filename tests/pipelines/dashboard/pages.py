@@ -20,6 +20,7 @@ import uvicorn
 from fastapi import FastAPI
 from playwright.sync_api import Page, Route, expect
 
+from pipelines.dashboard.navigation import STEPS
 from tests.pipelines.service.service_rig import free_port
 
 RULES: dict[str, Any] = {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.07}}
@@ -170,3 +171,6 @@ def fetch(address: str, **headers: str) -> tuple[int, dict[str, str], bytes]:
             return answer.status, dict(answer.headers), answer.read()
     except urllib.error.HTTPError as error:
         return error.code, dict(error.headers), error.read()
+
+
+PAGES = {path: title for pages in STEPS.values() for path, title in pages.items()}

@@ -7,8 +7,8 @@ import pytest
 from playwright.sync_api import expect
 
 import clipmill
-from pipelines._released.opening import locked
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.transaction import transaction
 from pipelines.search import concept
 from tests.pipelines.catalog.topics import TOPICS, topic_job
 from tests.synthetic import make_dataset
@@ -60,7 +60,7 @@ def test_a_search_becomes_a_concept_that_learns_from_answers_and_then_a_filter(l
     expect(laptop.locator(".tile .pill.yes")).to_have_count(2)
 
     laptop.route("**/d/*?*", lambda route: route.fulfill(body="Decide"))  # this server has Browse alone
-    with locked(Dataset(out)):  # the scoring waits for whoever saves a decision
+    with transaction(Dataset(out)):  # the scoring waits for whoever saves a decision
         laptop.get_by_role("button", name="Use as a filter").click()
         expect(laptop.locator("#concept-filter")).to_have_text(re.compile(r"Scoring .* · 0:\d\d"))
     laptop.wait_for_url("**near%3Awanted")

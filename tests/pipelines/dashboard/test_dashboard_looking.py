@@ -11,10 +11,10 @@ from playwright.sync_api import Page, expect
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.dashboard.page import PAGES
 from pipelines.report.page import write_report
 from tests.pipelines.dashboard.pages import (
     ATTACK,
+    PAGES,
     WAIT_MS,
     kept_by_duckdb,
     opened,

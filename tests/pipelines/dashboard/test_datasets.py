@@ -28,14 +28,14 @@ def test_scores_that_are_others_under_the_same_file_names_are_read_anew(tmp_path
     if scheme:
         dataset.storage.fs.put(str(made), dataset.storage.base, recursive=True)
     opened = OpenDataset("data", dataset)
-    before = opened.reopen()
-    assert opened.reopen() is before
+    before = opened.refresh()
+    assert opened.refresh() is before
     recorded = read_decision(dataset, "default")
     assert not opened.what_if(parse_rules(RULES), recorded).outdated
     exchange_scores(made)
     if scheme:
         dataset.storage.fs.put(f"{made}/clips/*", f"{dataset.storage.base}/clips/")
-    assert opened.reopen() is not before
+    assert opened.refresh() is not before
     assert opened.what_if(parse_rules(RULES), recorded).outdated
 
 
@@ -67,8 +67,8 @@ def test_rows_are_read_once_and_anew_when_the_dataset_has_changed(
     assert [row["place"] for row in opened.rows([3, 6, 7, 8, 9])] == [3, 6, 7, 8, 9]
     assert asked == [[1, 3, 99], [5], [6, 7, 8, 9]]
     exchange_scores(made)
-    opened.reopen()
-    assert opened.rows([3]) == read(opened.scores, [3], embeddings=False) != [first[0] | {"place": 3}]
+    opened.refresh()
+    assert opened.rows([3]) == read(opened.parts, [3], embeddings=False) != [first[0] | {"place": 3}]
 
 
 def test_nothing_is_saved_into_a_dataset_that_is_gone(tmp_path: Path) -> None:

@@ -95,15 +95,6 @@ def test_captions_of_every_kind_reach_the_trainer(tmp_path: Path) -> None:
     assert {sample["txt"].split()[0] for sample in samples(root, "all")} == {"merged"}
 
 
-def test_the_released_relations_of_a_decision_give_its_clips(root: Path) -> None:
-    from pipelines._released.kept_clips import count_kept, kept_clips
-
-    con, rows = kept_clips(Dataset(root), "default")
-    found = con.sql(f"SELECT clip_id FROM clips JOIN {rows} USING (clip_id) WHERE keep ORDER BY 1").fetchall()
-    assert [clip_id for (clip_id,) in found] == kept(root)
-    assert count_kept(Dataset(root), "default", con, rows) == len(found)
-
-
 def test_the_index_finds_every_member_without_the_tar_module(root: Path) -> None:
     export(str(root), "default", shard_clips=7)
     for path in sorted((root / "shards/default").glob("*.tar")):

@@ -29,10 +29,10 @@ from pipelines.errors import Refused
 from pipelines.inputs.sources import InputError
 from tests.media import Shot, make_film
 from tests.media.shots import render
+from tests.pipelines.inputs.found_sources import local_copy
 from tests.pipelines.job.described import described, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
-from workers.source import local_copy
 
 
 @pytest.fixture(scope="module")

@@ -23,9 +23,9 @@ from curation.fetch.identity import SAMPLE_BYTES, SAMPLES
 from curation.fetch.input_policy import VARIABLE, InputPolicy
 from curation.fetch.location import local_uri
 from pipelines.inputs.found import Reading
-from pipelines.inputs.sources import InputError, SourceFile, find_described, find_duplicates, find_sources
+from pipelines.inputs.sources import InputError, SourceFile, find_described, find_duplicates
 from pipelines.spec.sections import Input
-from workers.source import local_copy
+from tests.pipelines.inputs.found_sources import find_sources, local_copy
 
 pytestmark = pytest.mark.quick
 

@@ -18,12 +18,13 @@ from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
 from pipelines.inputs.contents import Contents
-from pipelines.inputs.sources import FOUND, find_sources
+from pipelines.inputs.sources import FOUND
 from pipelines.inputs.survey import Named, gather, survey
 from pipelines.job.curate import prepare
 from pipelines.spec import parse_spec
 from pipelines.store.commit import Committer
 from tests import media
+from tests.pipelines.inputs.found_sources import find_sources
 from tests.pipelines.job.in_process import in_process
 
 
@@ -50,9 +51,9 @@ def test_a_run_does_what_has_no_row_or_another_size(tmp_path: Path) -> None:
     assert (found.clips, found.failed) == (2 + 4, 1)
     assert sorted(found.alike) == [("done", 5), ("twin", 5)]
     assert found.curated == {"done"}
-    rounds = list(found.rounds(2, without={"unknown"}))
-    assert [len(some) for some in rounds] == [2, 1]
-    assert {uri: size for some in rounds for uri, size in some.items()} == {"grown": 9, "new": 8, "twin": 5}
+    todo = dict(found.todo())
+    del todo["unknown"]
+    assert todo == {"grown": 9, "new": 8, "twin": 5}
 
 
 @pytest.mark.long
@@ -75,7 +76,6 @@ def test_a_rerun_retries_internal_errors_but_not_broken_videos(tmp_path: Path, m
 def test_sources_come_in_order_with_names_that_are_not_unicode(tmp_path: Path) -> None:
     found = survey(named(("c", None), ("film-\udcff.mp4", 3), ("b", None)), Dataset(tmp_path))
     assert list(found.todo()) == [("b", None), ("c", None), ("film-\udcff.mp4", 3)]
-    assert list(found.rounds(2, without=())) == [{"b": None, "c": None}, {"film-\udcff.mp4": 3}]
     assert (found.alike, found.curated) == ([], set())
 
 
@@ -121,7 +121,7 @@ def test_a_list_is_not_held_in_memory(kind: str, tmp_path: Path, monkeypatch: py
         tracemalloc.start()
         found = survey(gather(find_sources([str(path)])), dataset)
         Committer(dataset)
-        assert sum(len(some) for some in found.rounds(2000, without=())) == number // 2
+        assert sum(1 for _ in found.todo()) == number // 2
         most = tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
         return most

@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import Any
 
+import pyarrow as pa
+import pyarrow.compute as pc
 import pytest
 
 from pipelines.api import whole_job
@@ -11,7 +13,7 @@ from pipelines.job import closing
 from pipelines.job.execution.executor import Stage
 from pipelines.job.execution.workplace import Work
 from pipelines.spec import Spec, parse_spec
-from pipelines.store.commit import without_timings
+from pipelines.store.commit import TIMINGS
 from tests.media import Shot, make_film
 
 
@@ -69,3 +71,19 @@ def end_before_decision(monkeypatch: pytest.MonkeyPatch, error: type[BaseExcepti
         steps = getattr(whole_job, name)
         if closing.decide in steps:
             monkeypatch.setattr(whole_job, name, (*steps[: steps.index(closing.decide)], end))
+
+
+def without_timings(sources: pa.Table) -> pa.Table:
+    """The part of `sources` that two runs of a job agree in."""
+    measured = (*TIMINGS, "by_scorer_s", "file_version", "host")
+    return sources.drop_columns([name for name in measured if name in sources.column_names])
+
+
+def seconds_close(sources: pa.Table) -> bool:
+    """Whether seconds in equal seconds kept and lost, for every source."""
+    lost = [sources[name] for name in ("lost_transition_s", "lost_short_s", "lost_keyframe_s", "lost_error_s")]
+    total = sources["kept_s"]
+    for column in lost:
+        total = pc.add(total, column)
+    gap = pc.max(pc.abs(pc.subtract(total, sources["duration_s"]))).as_py()
+    return gap is None or gap < 1e-6

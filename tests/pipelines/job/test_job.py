@@ -14,11 +14,10 @@ import webdataset
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed
-from pipelines.store.commit import seconds_close
 from tests.bad_media import EXPECTED, write_bad_films
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import content, job, rows, write_short_films
+from tests.pipelines.job.jobs import content, job, rows, seconds_close, write_short_films
 
 
 @pytest.fixture(autouse=True)

@@ -16,11 +16,10 @@ from pipelines.api.whole_job import curate
 from pipelines.job.execution.executor import Stage
 from pipelines.job.resources.demands import Pool
 from pipelines.job.status.live import Progress
-from pipelines.store.commit import seconds_close
 from tests.pipelines.conftest import Cluster
 from tests.pipelines.job import fragile
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import add_stage, content, job, rows, write_short_films
+from tests.pipelines.job.jobs import add_stage, content, job, rows, seconds_close, write_short_films
 
 pytestmark = [
     pytest.mark.xdist_group("ray"),

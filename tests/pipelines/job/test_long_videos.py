@@ -28,13 +28,12 @@ from pipelines.job.execution.executor import Event
 from pipelines.job.execution.workplace import Workplace
 from pipelines.job.status.live import Progress
 from pipelines.spec import Spec
-from pipelines.store.commit import seconds_close
 from tests.curation.clips import test_clips_telecined as telecine
 from tests.media import Join, Shot, make_film
 from tests.pipelines.conftest import Cluster
 from tests.pipelines.job.fragile import FragileActor
 from tests.pipelines.job.in_process import InProcess, in_process
-from tests.pipelines.job.jobs import content, end_before_decision, job
+from tests.pipelines.job.jobs import content, end_before_decision, job, seconds_close
 
 LENGTH = 240
 EDGES = [240, 480, 720]

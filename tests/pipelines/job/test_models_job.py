@@ -18,9 +18,9 @@ from curation.decisions.lacking import lacking, measures_of_tasks
 from curation.scorers.captions import captioners
 from curation.scorers.captions.answers.written import Written
 from curation.weights.compat import ensure_torchvision
-from pipelines._released.opening import open_scores
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.search.find import Finder, Question, told
 from pipelines.spec import Spec, parse_spec
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
@@ -84,7 +84,8 @@ def by_name(dataset: Dataset) -> dict[str, dict[str, Any]]:
 def assert_every_column(dataset: Dataset, scores: set[str], captions: set[str] = frozenset()) -> None:  # type: ignore[assignment]
     """Each of the scores is a value or an error with its model, in every row, and has its place in the report."""
     for row in dataset.clips().to_pylist():
-        for column in {schema.score(name).column for name in scores} | {f"caption_{kind}" for kind in captions}:
+        columns = {score.name: score.column for score in schema.SCORES}
+        for column in {columns[name] for name in scores} | {f"caption_{kind}" for kind in captions}:
             assert (row[column] is None) != (row[f"{column}_error"] is None), column
             assert row[f"{column}_model"], column
     page = (dataset.storage.local("report.html")).read_text()
@@ -138,10 +139,10 @@ def test_the_offline_profile_fills_every_column_that_it_has_a_model_for(
     assert all(row["flow_s"] > 0 and row["images_s"] > 0 and row["text_s"] > 0 for row in spent)
     kept = decide(dataset, {"near_duplicate": {"max": 0.93, "on_error": "keep"}}, "unlike")
     assert kept["clips"] == {"candidates": 4, "kept": 3, "dropped": 1}
-    _, left_out = presets.fitted("paper", open_scores(dataset))
+    _, left_out = presets.fitted("paper", Snapshot(dataset).parts)
     assert left_out == ["aesthetic", "similarity"]  # NIQE is not what the paper means, and there are no captions
-    assert presets.fitted("offline", open_scores(dataset))[1] == []
-    clips = open_scores(dataset, only=())
+    assert presets.fitted("offline", Snapshot(dataset).parts)[1] == []
+    clips = Snapshot(dataset).parts
     found = Finder(dataset, clips).find(Question("a young man with a bow tie"), 1)
     assert found.notes == []
     assert told(clips, found.places)[0]["clip_id"] == rows["c.mp4"]["clip_id"]
@@ -192,7 +193,7 @@ def test_the_paper_profile_runs_on_small_checkpoints(
     head = torch.load(tmp_path / "head.pth", weights_only=True)
     vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
     assert row["aesthetic"] == pytest.approx((vectors @ head["weight"].numpy().T + 1)[:, 0], abs=5e-3)
-    assert presets.fitted("paper", open_scores(dataset))[1] == []
+    assert presets.fitted("paper", Snapshot(dataset).parts)[1] == []
     captions = [row[column] for column in CAPTION_COLUMNS.values()]
     assert any(captions)
     assert (tiny["caption_spatial_error"], tiny["embedding_error"]) == ("too_small", "too_small")

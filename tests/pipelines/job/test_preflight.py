@@ -9,18 +9,19 @@ from pathlib import Path
 import pytest
 import yaml
 from click.testing import CliRunner, Result
-from hypothesis import example, given
+from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset.storage import Storage
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import load, name_of
-from pipelines._released.pools import plan_pools
 from pipelines.commands.main import main
 from pipelines.errors import Refused
 from pipelines.job import preflight
 from pipelines.job.output import locked, open_output, traceless
+from pipelines.job.resources.admission import admit
 from pipelines.job.resources.demands import Pool, Pools
+from pipelines.job.resources.nodes import nodes_of
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.former_models import with_former_models
@@ -239,32 +240,25 @@ def test_two_runs_at_once(tmp_path: Path) -> None:
         pass
 
 
+def admitted(asked: Spec, cpus: float, gpus: float = 0.0) -> Pools:
+    return admit(asked, asked.scoring_tasks(), nodes_of([{"CPU": cpus, "GPU": gpus}]))
+
+
 @given(st.integers(1, 256), st.integers(0, 8), st.floats(0.1, 4.0), st.floats(0.1, 8.0))
-def test_pools_that_are_not_refused_fit_the_cluster_and_use_it(
+def test_only_a_job_that_does_not_fit_is_refused(
     cpus: int, text_actors: int, text_cpus: float, source_cpus: float
 ) -> None:
     text = {"implementation": "ppocr" if text_actors else "off", "actors": max(1, text_actors), "cpus": text_cpus}
-    asked = spec(scores={"text": text}, resources={"source_cpus": source_cpus})
-    is_tight = cpus - text_actors * text_cpus < 0.5 * source_cpus + 0.1 * max(1, cpus // 16) + 1e-9
     try:
-        pools = plan_pools(asked, cpus)
+        admitted(spec(scores={"text": text}, resources={"source_cpus": source_cpus}), cpus)
     except Refused:
-        assert is_tight
-        return
-    used = _cpus(pools)
-    assert used <= cpus + 1e-9
-    assert pools.source.actors >= 1
-    assert pools.writer == Pool(max(1, cpus // 16), 0.1)
-    assert pools.source.cpus > 0.49 * source_cpus or is_tight
-    assert cpus - used < max(source_cpus, 1e-3 * pools.source.actors) + 1e-6  # no room for another one
+        assert cpus - text_actors * text_cpus < 0.5 * source_cpus + 1e-9
 
 
-def test_two_cpus_are_enough_and_both_are_used() -> None:
-    pools = plan_pools(spec(scores={"text": "off"}), 2)
-    assert (pools.source, pools.writer.actors) == (Pool(2, 0.95), 1)
-    assert plan_pools(spec(), 2).source.actors == 1
+def test_two_cpus_are_enough_but_a_gpu_that_is_asked_for_must_be_there() -> None:
+    admitted(spec(), 2)
     with pytest.raises(Refused, match=r"need 2 \(resources.flow 1 x 0.5, scores.text 1 x 1\), the cluster has 0"):
-        plan_pools(
+        admitted(
             spec(
                 scores={"text": {"implementation": "craft", "gpus": 1}},
                 models={"profile": "offline"},
@@ -279,46 +273,36 @@ def test_an_actors_share_is_of_one_gpu() -> None:
         models={"profile": "offline"}, resources={"flow": {"gpus": 0.6}, "images": {"gpus": 0.25, "actors": 3}}
     )
     with pytest.raises(Refused, match=r"need 2 \(resources.flow 1 x 0.6, resources.images 3 x 0.25\)"):
-        plan_pools(asked, 8, 1)  # 0.6 + 0.25 on the first, 0.5 on the second
-    assert plan_pools(asked, 8, 2).models["images"] == Pool(3, 1.0, 0.25)
+        admitted(asked, 8, 1)  # 0.6 + 0.25 on the first, 0.5 on the second
+    assert admitted(asked, 8, 2).models["images"] == Pool(3, 1.0, 0.25)
 
 
-def test_pools_that_grow_start_with_their_minimum_and_sources_make_room() -> None:
+def test_pools_that_grow_start_with_their_minimum() -> None:
     stages = {"flow": {"actors": [1, 6]}, "images": {"actors": [2, 2]}}
-    pools = plan_pools(spec(models={"profile": "offline"}, scores={"text": "off"}, resources=stages), 8)
+    pools = admitted(spec(models={"profile": "offline"}, scores={"text": "off"}, resources=stages), 8)
     assert pools.models == {"flow": Pool(1, 1.0, between=(1, 6)), "images": Pool(2, 1.0)}
-    assert pools.source == Pool(5, 0.98, between=(1, 5))
     assert pools.elastic
-    assert not plan_pools(spec(), 8).elastic
+    assert not admitted(spec(), 8).elastic
 
 
-@pytest.mark.parametrize(("asked", "pool"), [(2, Pool(2, 1.0)), ([2, 30], Pool(7, 1.0, between=(2, 30)))])
+@pytest.mark.parametrize(("asked", "pool"), [(2, Pool(2, 1.0)), ([2, 30], Pool(2, 1.0, between=(2, 30)))])
 def test_the_number_of_source_actors_can_be_set(asked: object, pool: Pool) -> None:
     resources = {"source_actors": asked}
-    assert plan_pools(spec(scores={"text": "off"}, resources=resources), 8).source == pool
+    assert admitted(spec(scores={"text": "off"}, resources=resources), 8).source == pool
     with pytest.raises(Refused, match=r"too few CPUs: stage source needs 2 x 1, the job may use 1.9"):
-        plan_pools(spec(scores={"text": "off"}, resources=resources), 2)
-
-
-def _cpus(pools: Pools) -> float:
-    every = [pools.source, *pools.models.values(), pools.writer, *([pools.text] if pools.text else [])]
-    return sum(pool.actors * pool.cpus for pool in every)
+        admitted(spec(scores={"text": "off"}, resources=resources), 1.9)
 
 
 @given(st.integers(2, 64), st.integers(1, 3), st.floats(0.1, 3.0))
-@example(cpus=4, actors=1, flow_cpus=2.46875)  # shares its machine with pools that shrink, and does not itself
 def test_models_share_cpus_where_the_machine_is_small(cpus: int, actors: int, flow_cpus: float) -> None:
     asked = spec(models={"profile": "offline"}, resources={"flow": {"actors": actors, "cpus": flow_cpus}})
     try:
-        pools = plan_pools(asked, cpus)
+        pools = admitted(asked, cpus)
     except Refused:
         assert cpus - 1 - 0.6 < actors * flow_cpus + 0.2
         return
-    assert _cpus(pools) <= cpus + 1e-9
     assert pools.models.keys() == {"flow", "images"}
-    assert pools.models["flow"].cpus == flow_cpus or flow_cpus <= 1
-    if cpus >= 1 + 1 + 0.6 + actors * flow_cpus + 1:
-        assert pools.models["flow"] == Pool(actors, flow_cpus)
+    assert pools.models["flow"] == Pool(actors, flow_cpus)
 
 
 def test_a_role_without_weights_is_refused_with_the_file_and_the_command(

@@ -22,10 +22,10 @@ from curation.decisions.lacking import Measure
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import given_by
 from curation.stored_clip import StoredClipStage
-from pipelines._released.opening import open_scores
 from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision
+from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.commands.main import main
 from pipelines.errors import Refused
 from pipelines.job.output import locked
@@ -209,7 +209,7 @@ def test_scores_of_another_model_are_measured_again_and_decisions_know(dataset: 
     assert sorted(here.stored) == sorted(measured)
     for clip_id, row in rows(dataset).items():  # `frozen` comes from the same frames, but was not asked for
         assert row == measured[clip_id] | {"frozen": 0.5}
-    scores = open_scores(dataset)
+    scores = Snapshot(dataset).parts
     decisions = {name: read_decision(dataset, name) for name in ("default", "other")}
     stale = {name: outdated(scores, bounds_of(scores, each), each) for name, each in decisions.items()}
     assert stale == {"default": False, "other": True}

@@ -139,7 +139,8 @@ def test_a_filter_on_a_score_in_both_versions_warns(root, tmp_path):
 
 
 def test_the_profile_paper_measures_motion_as_the_paper_does():
-    assert job("in", "out", models={"profile": "paper"}).source_settings().paper_motion
+    paper = job("in", "out", models={"profile": "paper"})
+    assert paper.settings_for(paper.scoring_tasks(), (), None).paper_motion
 
 
 def test_an_unknown_version_is_refused():

@@ -13,9 +13,9 @@ from curation.clips.plan import Plan
 from curation.clips.remaining import StoredClip, remaining
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.store.commit import seconds_close
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
+from tests.pipelines.job.jobs import seconds_close
 from tests.pipelines.job.kill_points import killed
 from tests.pipelines.many_files import table_sizes
 

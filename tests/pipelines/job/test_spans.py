@@ -21,11 +21,10 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.spec import Spec
-from pipelines.store.commit import seconds_close
 from pipelines.trainers.run import Order, export_for
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import job
+from tests.pipelines.job.jobs import job, seconds_close
 
 
 @pytest.fixture(scope="module")

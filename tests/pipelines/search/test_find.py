@@ -11,11 +11,9 @@ from PIL import Image
 
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.rules import RulesError
-from curation.scorers.duplicates.groups import clip_vectors
-from pipelines._released import vectors
-from pipelines._released.opening import open_clip_table, open_scores
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.commands.main import main
 from pipelines.search.find import Finder, Found, Question, read_picture, told
 from tests.pipelines.decisions import decide
@@ -59,7 +57,7 @@ def root(tmp_path: Path) -> Path:
 @pytest.fixture
 def finder(root: Path, monkeypatch: pytest.MonkeyPatch) -> Finder:
     monkeypatch.setattr("pipelines.search.towers._load", lambda dataset, model: Towers())
-    return Finder(Dataset(root), open_scores(Dataset(root), only=()))
+    return Finder(Dataset(root), Snapshot(Dataset(root)).parts)
 
 
 def numbers(root: Path, found: Found) -> list[int]:
@@ -86,7 +84,7 @@ def test_what_only_one_frame_shows_is_found(tmp_path: Path, finder: Finder) -> N
         row |= {"embedding": np.concatenate(frames).tolist(), "embedding_model": "towers"}
 
     dataset = Dataset(make_dataset(tmp_path / "short", change=dog_at_the_end, media=False))
-    assert Finder(dataset, open_scores(dataset, only=())).find(Question("dog"), 9).matching().places == [5]
+    assert Finder(dataset, Snapshot(dataset).parts).find(Question("dog"), 9).matching().places == [5]
 
 
 def test_a_clip_or_a_picture_is_an_example(root: Path, finder: Finder, tmp_path: Path) -> None:
@@ -120,7 +118,7 @@ def test_a_photograph_is_read_upright_and_small_and_a_broken_one_is_said(tmp_pat
 
 
 def test_without_the_model_words_are_looked_for_in_captions_which_is_said(root: Path) -> None:
-    finder = Finder(Dataset(root), open_scores(Dataset(root), only=()))
+    finder = Finder(Dataset(root), Snapshot(Dataset(root)).parts)
     found = finder.find(Question("a dog running on the beach"), 3)
     assert numbers(root, found) == [7, 11, 3]
     assert found.notes == ["searched in captions: towers is not here (job.yaml names no model)"]
@@ -131,33 +129,11 @@ def test_without_the_model_words_are_looked_for_in_captions_which_is_said(root: 
         finder.find(Question(pictures=["x.png"]), 1)
 
 
-def test_a_small_dataset_gets_no_index_and_a_released_table_is_searched_too(root: Path, finder: Finder) -> None:
-    table = open_clip_table(Dataset(root))
+def test_a_small_dataset_gets_no_index(root: Path, finder: Finder) -> None:
+    table = Snapshot(Dataset(root)).parts
     found = Finder(Dataset(root), table).find(Question("dog on a beach"), 2)
     assert [row["caption_short"] for row in told(table, found.places)] == [CAPTIONS[7], CAPTIONS[11]]
     assert not (root / "cache/search").exists()
-
-
-def test_the_released_functions_are_true_to_the_embeddings(tmp_path: Path) -> None:
-    rng = np.random.default_rng(0)
-    embeddings = rng.standard_normal((40, 3, 50)).astype(np.float16)
-    made = make_dataset(
-        tmp_path / "films",
-        media=False,
-        change=lambda i, row: row.update(embedding=embeddings[i].ravel().tolist(), embedding_model="random"),
-    )
-    scores = open_scores(Dataset(made), only=())
-    exact = np.concatenate([some for _, some in vectors.vectors_of(scores, "random")])
-    assert np.allclose(exact, clip_vectors(embeddings), atol=1e-6)
-    scores.con.close()  # a dashboard opens a dataset anew while its vectors are read
-    near = vectors.nearest(scores, "random", str(made), print)
-    places, likeness = near.search(exact[5], 40)
-    assert places[0] == 5
-    assert np.abs(likeness - (exact @ exact[5])[places]).max() < 0.01
-    vector = near.vector(5)
-    assert vector is not None
-    assert near.search(vector, 1)[1][0] == pytest.approx(1, abs=1e-6)
-    assert near.vector(40) is None
 
 
 def test_what_is_found_becomes_a_decision_and_part_of_other_rules(root: Path) -> None:

@@ -15,7 +15,6 @@ import clipmill
 from curation.dataset.column_writer import write_batches
 from curation.dataset.segment import parquet_bytes, parquet_options
 from curation.dataset.storage import Storage
-from curation.decisions._released import ScoreTable
 from curation.decisions.clip_set import ClipSet
 from curation.scorers.concepts.calibration import unit
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -240,11 +239,6 @@ def test_a_cluster_builds_the_index_and_searches_it(made, root, ray_cluster, mon
     assert example["clip_id"] in result.stdout.splitlines()[0]
     assert "1 of these 20 match" in result.output
     assert indexes(root) == indexes(made)
-
-
-def test_clips_in_memory_are_searched_exactly(made):
-    in_memory = Finder(Dataset(made), ScoreTable(Dataset(made).clips(), scores=()))
-    assert in_memory.find(WEST, 5) == finder_of(made).find(WEST, 5, exact=True)
 
 
 @pytest.mark.parametrize(

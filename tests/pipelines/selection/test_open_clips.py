@@ -16,6 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
+from curation.decisions.choices import with_changes
 from curation.decisions.rules import Rule
 from pipelines.ablation.subsets import ablate
 from pipelines.catalog.dataset import Dataset
@@ -223,7 +224,7 @@ def rules_file(root, text):
 
 def found_on_the_page(root, name):
     page = OpenDataset("out", Dataset(root))
-    page.save_found(page.find(Question("cat"), 9), name)
+    page.save_found(page.finder().find(Question("cat"), 9), name)
 
 
 SAVES = {
@@ -277,11 +278,12 @@ def test_a_page_saves_its_own_changes_and_not_its_old_copy_of_the_others(root):
     a, b, c, d, e = ids(clips)[:5]
     clips[:3].drop()
     began = read_view(page, {})
-    view = began.with_rule(Rule("width", min=1)).with_choice(c, "").with_choice(d, "keep")
+    rules = with_changes(began.with_rule(Rule("width", min=1)).rules, {c: "", d: "keep"})
     clips[:1].keep(), clips[1:2].reset(), clips[4:5].drop()
-    page.save(view.rules, "default", began.recorded)
+    page.save(rules, "default", began.recorded)
     assert manual(root) == {a: "keep", d: "keep", e: "drop"}
-    link = {"rules": write_rules(read_view(page, {}).with_choice(e, "").rules)}  # as the clip's own page passes it on
+    # as the clip's own page passes it on
+    link = {"rules": write_rules(with_changes(read_view(page, {}).rules, {e: ""}))}
     clips[1:2].drop()
     page.save(read_view(page, link).rules, "default")
     assert manual(root) == {a: "keep", b: "drop", d: "keep"}

@@ -26,6 +26,7 @@ from pipelines.catalog.rows import part_cache
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart
 from pipelines.catalog.tables.tasks import showing
+from tests.curation.decisions.stored_scores import stored_scores
 from tests.pipelines.catalog.awkward import awkward_dataset
 from tests.pipelines.many_files import in_files, table_sizes
 
@@ -154,7 +155,8 @@ def test_an_ended_query_leaves_nothing_half_counted_and_threads_agree(clips):
         scores.read(["motion.coarse"])
     with ThreadPoolExecutor(4) as pool:
         found = list(pool.map(lambda _: judge(scores, resolve(scores, parse_rules(rules))).digest, range(4)))
-    whole = clips.catalog.now().scores
+    whole = stored_scores(clips.dataset.clips())
+    whole.read(["motion.coarse"])
     assert set(found) == {judge(whole, resolve(whole, parse_rules(rules))).digest}
     assert scores.measured["motion.coarse"] == whole.measured["motion.coarse"]
 

@@ -14,13 +14,12 @@ from starlette.testclient import TestClient
 
 import clipmill
 from curation.dataset.storage import Storage
-from pipelines.dashboard.page import PAGES
 from pipelines.dashboard.proxy import PublicUrl
 from pipelines.job.lowered_minimum import read_lowered
 from pipelines.service.app import create_app
 from pipelines.service.record import RUN_FILE, Record, now, read_record, write_record
 from pipelines.service.tokens import TokenStore
-from tests.pipelines.dashboard.pages import RULES
+from tests.pipelines.dashboard.pages import PAGES, RULES
 from tests.pipelines.decisions import decide
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.nginx import Proxied, behind_nginx

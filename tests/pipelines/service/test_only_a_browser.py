@@ -18,9 +18,9 @@ from playwright.sync_api import TimeoutError as PlaywrightTimeout
 
 from model.families.wan._clip_shape import ClipShape
 from model.tasks.random_model import tiny_random_model
-from pipelines.dashboard.page import PAGES
 from tests.curation.footage.footage_videos import ffmpeg
 from tests.model.families.tiny_wan import write_wan
+from tests.pipelines.dashboard.pages import PAGES
 from tests.pipelines.dashboard.test_every_clip_plays import HDR, X265, wait_until_it_plays
 from tests.pipelines.service.nginx import Proxied, behind_nginx
 from tests.pipelines.service.service_rig import free_port

@@ -54,7 +54,7 @@ def test_nothing_but_health_and_login_is_open(http: TestClient, store: TokenStor
     assert http.get("/api/health").status_code == 200
     assert http.get("/login").status_code == 200
     for method, path in [("GET", "/api/jobs"), ("GET", "/api/openapi.json"), ("GET", "/jobs"), ("POST", "/api/jobs"),
-                         ("GET", "/d/x"), ("GET", "/service.js"), ("GET", "/nothing")]:  # fmt: skip
+                         ("GET", "/d/x"), ("GET", "/service/jobs.js"), ("GET", "/nothing")]:  # fmt: skip
         answer = http.request(method, path)
         assert answer.status_code == 401, path
         assert answer.headers["www-authenticate"] == "Bearer"

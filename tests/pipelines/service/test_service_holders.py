@@ -9,29 +9,31 @@ from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.shards.named_versions import keep_version, release_version
-from pipelines.service.client import Client, ServiceError
 from pipelines.store.dependents import register
-from tests.pipelines.service.stepped_service import LOCAL, Service, held_job, refused
+from tests.pipelines.service.stepped_service import Service, held_job, refused
 from tests.synthetic import make_dataset
 
 
 def test_a_held_dataset_stays_until_all_holders_are_confirmed(
     service: Service, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    root, client = held_job(service), Client(LOCAL, service.http)
+    root = held_job(service)
+
+    def holders() -> list[str]:
+        return [holder["id"] for holder in service.http.get("/api/jobs/corpus/holders").json()]
+
     answer = service.http.delete("/api/jobs/corpus")
     refused(answer, 409, "the training run /runs/first holds version")
     refused(answer, 409, "?despite=default/run-1")
-    seen = [holder["id"] for holder in client.holders("corpus")]
+    seen = holders()
     keep_version(Versions(Storage(str(root)), "default"), "march")  # after the user was asked
-    with pytest.raises(ServiceError, match="of the shards default as march"):
-        client.delete("corpus", seen)
+    refused(service.http.delete("/api/jobs/corpus", params={"despite": seen}), 409, "of the shards default as march")
     assert list(root.glob("shards/default/*.tar"))
     assert Service(service.folder, service.ray).state("corpus") == "cancelled", "a restart does not delete it either"
 
     monkeypatch.setattr(logging.getLogger("clipmill"), "propagate", True)
     with caplog.at_level(logging.INFO, "clipmill.service"):
-        client.delete("corpus", [holder["id"] for holder in client.holders("corpus")])
+        service.http.delete("/api/jobs/corpus", params={"despite": holders()}).raise_for_status()
     assert not root.exists()
     assert f"job corpus of local deleted by local, with {root}; " in caplog.text
     assert "the training run /runs/first" in caplog.text

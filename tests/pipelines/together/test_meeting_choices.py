@@ -10,14 +10,14 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.changes.join import join
 from pipelines.changes.merging._choices import PartChoices
 from pipelines.changes.merging.merge import Options, merge
-from pipelines.choices.footage.rule import Clip, VideoChoices
+from pipelines.choices.footage.rule import PlacedClip, VideoChoices
 from pipelines.choices.footage.spans import Span
 from pipelines.export.shards.write import export
 from tests.pipelines.changes.test_merge_datasets import dataset, ids, merged
 
 
 def clip(name, start, end):
-    return Clip(name, Span(start, end))
+    return PlacedClip(name, Span(start, end))
 
 
 def test_overlapping_clips_can_differ_and_keep_that_under_new_ids():

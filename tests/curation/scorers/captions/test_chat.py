@@ -10,9 +10,7 @@ import cv2
 import numpy as np
 import pytest
 
-from curation._released.model_stages import CaptionStage
-from curation._released.stages import run
-from curation.decisions.lacking import measures
+from curation.decisions.lacking import measures_of_tasks
 from curation.errors import CannotScore
 from curation.scorers.captions import _attempts, chat_api
 from curation.scorers.captions.prompts import PROMPT_OF, presets, prompt
@@ -23,6 +21,7 @@ from pipelines.job.preflight import check_weights
 from pipelines.spec import SpecError, parse_spec
 from tests.chat_server import KEY, MODEL, ChatServer, Reply, said, serving
 from tests.curation.clip_bytes import mp4
+from tests.curation.scorers.loaded_models import Scorers
 from tests.media import film_frames
 
 
@@ -185,7 +184,7 @@ def test_a_spec_without_sense_says_what_is_missing(models: dict[str, Any], messa
 
 def test_another_question_is_another_model_and_another_server_is_not(server: ChatServer) -> None:
     def name(**chat: Any) -> str:
-        return measures(spec(server, **chat).choices(), motion=False)["caption_short"].model
+        return measures_of_tasks(spec(server, **chat).scoring_tasks())["caption_short"].model
 
     assert name().startswith(f"{MODEL}@")
     assert name() == name(base_url="http://elsewhere/v1", requests=2, timeout="5 s") == captioner(server).name
@@ -206,18 +205,18 @@ def test_a_stage_writes_short_and_long_captions_with_their_flaws_and_counts_toke
 
     server.answer = answer
     choices = spec(server, ("caption_short", "caption_long"), read_once=False, frames=2, size=64).models.choices()
-    stage = CaptionStage(**{role.removeprefix("caption_"): load(choice) for role, choice in choices.items()})
+    stage = Scorers(**{role: load(choice) for role, choice in choices.items()})
     shot = film_frames("bikes.mp4", 50)[30:50]
-    good = FinishedClip({"clip_id": "x", "duration_s": 0.8}, mp4(shot), b"", [])
-    broken = FinishedClip({"clip_id": "y", "duration_s": 0.8}, b"not a film", b"", [])
-    run(stage, [good, broken])
+    good = FinishedClip({"clip_id": "x", "duration_s": 0.8}, mp4(shot), b"", list(shot[[0, 10, -1]]))
+    broken = FinishedClip({"clip_id": "y", "duration_s": 0.8}, b"not a film", b"", good.frames)
+    stage.run([good, broken])
     assert good.row["caption_short"] == "Two cyclists pass a truck."
     assert (good.row["caption_short_flaw"], good.row["caption_long_flaw"]) == (None, "cut_off")
     assert good.row["caption_flaw"] == "cut_off"
     assert good.row["caption_long_model"] == choices["caption_long"].named
     assert (broken.row["caption_short_error"], broken.row["caption_flaw_error"]) == ("not_a_video", "no_caption")
-    assert stage.spent() == {"caption_tokens_in": 30, "caption_tokens_out": 9}
-    assert stage.spent() == {}
+    assert stage.take_usage() == {"caption_tokens_in": 30, "caption_tokens_out": 9}
+    assert stage.take_usage() == {}
 
 
 def test_the_same_server_merges_captions_and_a_bad_merge_is_not_taken(server: ChatServer) -> None:

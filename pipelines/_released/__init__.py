@@ -1,1 +1,0 @@
-"""Code that only released names still need. Nothing else imports it; curation/moved.py leads here."""
