@@ -19,6 +19,7 @@ from starlette.testclient import TestClient
 from curation.decisions.rules import parse_rules
 from curation.fetch.input_policy import InputPolicy
 from curation.weights.registry import name_of
+from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.commands.main import main
@@ -29,6 +30,7 @@ from pipelines.service.jobs import Jobs
 from pipelines.service.tokens import TokenStore
 from pipelines.spec import Spec
 from tests import media
+from tests.curation import tiny_siglip
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
 from tests.stored.answers import of_frames
@@ -111,14 +113,20 @@ def test_a_stopped_job_is_carried_on_and_keeps_what_it_had(place: Path) -> None:
 def test_a_dataset_goes_on_with_the_models_that_its_profile_had(
     place: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
-    """Two spaces of embeddings could not be compared: those of `offline` are by another model today."""
+    """Two spaces of embeddings could not be compared: those of `offline` are by another model today.
+
+    Where the dataset's model is retired, no model runs.
+    """
     dataset, asked = place / "dataset", (place / "dataset/job.yaml").read_text()
     (model,) = set(Dataset(dataset).clips()["embedding_model"].to_pylist())
-    used: list[str] = []
+    (niqe,) = set(Dataset(dataset).clips()["niqe_model"].to_pylist())
+    model, niqe = (None if retired_model(each) else each for each in (model, niqe))
+    used: list[str | None] = []
 
     def work(spec: Spec, *_: Any, **__: Any) -> None:
-        used.append(name_of(spec.choices()["similarity"]))
-        assert {name_of(spec.choices()["aesthetic"])} == set(Dataset(dataset).clips()["niqe_model"].to_pylist())
+        names = {role: name_of(choice) for role, choice in spec.choices().items()}
+        used.append(names.get("similarity"))
+        assert names.get("aesthetic") == niqe
 
     monkeypatch.setattr("pipelines.job.curate._curate_sources", work)
     monkeypatch.setattr("pipelines.job.score.score_clips", work)
@@ -129,10 +137,10 @@ def test_a_dataset_goes_on_with_the_models_that_its_profile_had(
     may_lack_none = request.node.callspec.params["place"].name.startswith(WITH_ALL_SCORES)
     assert used == [model, model] or (may_lack_none and used == [model])
     assert same(yaml.safe_load(asked)["models"], yaml.safe_load((dataset / "job.yaml").read_text())["models"])
-    assert "searched in captions" not in clipmill("find", dataset, "a square", "-n", 1)
-    other = "conse" if model.startswith("clip_vit_b32_openai@") else "clip_vit_b32_openai"
-    clipmill("score", dataset, "--set", f"models.roles.similarity={other}")
-    assert used[-1].startswith(other)
+    assert ("searched in captions" in clipmill("find", dataset, "a square", "-n", 1)) == (model is None)
+    other = {"implementation": "siglip2_b16", "weights": str(tiny_siglip.folder(place / "siglip"))}
+    clipmill("score", dataset, "--set", f"models.roles.similarity={json.dumps(other)}")
+    assert used[-1].startswith("siglip2_b16@")
 
 
 def by_name(statistics: Path) -> dict[str, Any]:

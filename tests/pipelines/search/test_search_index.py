@@ -51,7 +51,7 @@ class Towers:
 @pytest.fixture(scope="module", autouse=True)
 def small_limits():
     with pytest.MonkeyPatch.context() as changed, table_sizes(PER_FILE, 1):
-        changed.setattr("pipelines.search.towers._load", lambda dataset, model, images: Towers())
+        changed.setattr("pipelines.search.towers._load", lambda dataset, model: Towers())
         changed.setattr(embedding_file, "LARGE_FILE", 50)
         changed.setattr(index, "EXACT_UP_TO", 100)
         changed.setattr(vectors, "RERANKED", 30)
