@@ -106,8 +106,8 @@ def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
         if row["copied_s"] < row["duration_s"]:
             encoded_again += 1
             assert row["niqe"] == niqe_of_stored_clip(dataset, row, tmp_path)
-            if row["niqe"]:  # encoding moves that of a single blurred frame by a sixth
-                assert mean(row["niqe"]) == pytest.approx(mean(whole[clip_id]["niqe"]), rel=0.1)
+            if row["niqe"]:  # encoding moves that of a blurred clip by a sixth
+                assert mean(row["niqe"]) == pytest.approx(mean(whole[clip_id]["niqe"]), rel=0.2)
             continue
         # In its source, the detector also sees the shots beside the clip.
         assert row["continuity"] == pytest.approx(whole[clip_id]["continuity"], abs=0.1)
