@@ -29,8 +29,7 @@ if _typing.TYPE_CHECKING:
     from model.training.step.encoding import Batch as Batch
     from pipelines.api.clips import Clips
     from pipelines.api.clips import open_clips as open
-    from pipelines.api.jobs import curate, merge, score
-    from pipelines.api.removal import prune, remove
+    from pipelines.api.jobs import curate, merge, prune, remove, score
     from pipelines.catalog.dataset import DatasetError
     from pipelines.changes.removal.plan import Deletion
     from pipelines.errors import JobFailed, Refused
@@ -73,8 +72,7 @@ _MODULES = {
     "pipelines.api.clips": "Clips open",
     "pipelines.selection.clip": "Clip",
     "pipelines.errors": "JobFailed Refused",
-    "pipelines.api.jobs": "curate merge score",
-    "pipelines.api.removal": "prune remove",
+    "pipelines.api.jobs": "curate merge prune remove score",
     "pipelines.changes.removal.plan": "Deletion",
     "curation.cluster.connection": "ClusterError",
     "pipelines.spec": "SpecError",

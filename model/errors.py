@@ -11,3 +11,11 @@ class ModelDirectoryError(ValueError):
 
 class SamplingError(RuntimeError):
     """Sampling failed; the message says what to change."""
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What the evaluation says to a person.
+
+
+class EvaluationError(Exception):
+    """Something cannot be evaluated; the message names the file and says what to do."""

@@ -22,7 +22,7 @@ from pydantic import BaseModel
 from curation.dataset.schema import CLIPS, SCORES, SOURCES
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
-from curation.scoring.dependencies import columns_of
+from curation.scoring.plan import columns_of
 from curation.scoring.scorer import SOURCE
 from curation.weights.implementations import IMPLEMENTATIONS, PROFILES
 from pipelines.spec import Spec

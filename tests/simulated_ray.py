@@ -30,8 +30,7 @@ from pipelines.job.resources.nodes import largest, total
 from pipelines.job.resources.placement import Footprint
 from pipelines.job.resources.share import Share, shares
 from tests.benchmarks.clusters.gpu_costs import Node
-from workers.card import Reserved
-from workers.on_ray import Scored
+from workers.on_ray import Reserved, Scored
 from workers.wire import Size
 
 CLIP_BYTES = 7 << 20  # with its key frames

@@ -21,13 +21,13 @@ FRONT_ENDS = "api dashboard service commands"
 """The layers of `pipelines`, from the bottom. So the core imports no feature."""
 FOLDERS = {
     "curation": (
-        "version mounts _cgroups machine own_packages ray_usage gpu plural url_secrets advice addresses "
-        "errors data_files stored_records scratch weights fetch video cuts clips scoring scorers dataset decisions "
+        "version machine own_packages ray_usage gpu plural url_secrets advice addresses "
+        "errors data_files stored_records weights fetch video cuts clips scoring scorers dataset decisions "
         "source stored_clip cluster runs"
     ),
     # The other actors come after these.
-    "workers": "garbage block_value threads cpu_clock watchdog wire _blocks child node_check ledger tasks rendering "
-    "_isolated _source_files scoring source writer process preload preload_text",
+    "workers": "cpu_clock watchdog wire child node_check ledger tasks rendering "
+    "_isolated scoring source writer process preload preload_text",
     "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS}",
     "model": (
         "errors permissions _device _autoencoder network conditioning diffusion data video_io tasks training families "
@@ -39,8 +39,8 @@ FOLDERS = {
 CATALOG = "words dataset tables transaction outputs rows decisions queries"
 """The same inside `pipelines.catalog`."""
 TRAINING = (
-    "_first_rank _groups run_file output_lock _output stage_data step family checkpoints launch reports _adapters "
-    "stage model_card export validation _captions _checks run tools ray_launch"
+    "_groups run_file output_lock _output stage_data step family checkpoints launch reports _adapters "
+    "stage export validation _captions _checks run tools ray_launch"
 )
 """The same inside `model.training`."""
 OF_NO_MODEL = (

@@ -4,6 +4,7 @@ The parent sends a class with its arguments, then one input after another. The c
 with why it cannot be created; and each input with what the object yields for it, followed by None.
 """
 
+import gc
 import importlib
 import os
 import queue
@@ -19,7 +20,6 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 from curation.dataset.structured_log import VARIABLE as LOG
-from workers.garbage import collect_rarely
 
 _LAST_LINES, _LAST_BYTES = 5, 1000
 
@@ -166,3 +166,14 @@ def _listen(parent: "Connection[Any, Any]", told: "queue.SimpleQueue[Any]") -> N
             told.put(parent.recv())
     finally:
         os._exit(0)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Python's garbage collector in a process that belongs to a job.
+
+_NEW_OBJECTS = 50_000  # between collections; at Python's 700, it goes through the imported modules again and again
+
+
+def collect_rarely() -> None:
+    """Collect less often."""
+    gc.set_threshold(_NEW_OBJECTS)

@@ -6,8 +6,7 @@ from typing import Any
 
 import ray
 
-from curation.fetch.identity import source_id
-from curation.fetch.version import combined, local_version
+from curation.fetch.identity import combined, local_version, source_id
 
 _FILES_AT_ONCE = 8
 

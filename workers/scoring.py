@@ -3,15 +3,20 @@
 import logging
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
+import cv2
 import pyarrow as pa
 
 from curation import gpu as _gpu
-from curation.dataset.timings import clock_of
-from curation.decisions.gates import apply_gates
+from curation.dataset.extra_columns import merged_schema
+from curation.dataset.schema import clock_of
+from curation.dataset.segment import Segment
+from curation.dataset.tracing import span
+from curation.decisions.matching import apply_gates
 from curation.decisions.rules import Rule
 from curation.scoring.column import all_fields
 from curation.scoring.finished_clip import FinishedClip
@@ -20,10 +25,94 @@ from curation.scoring.prefetch import Prefetch
 from curation.scoring.runner import Runner, in_this_process
 from curation.scoring.scorer import ClipInput, Context
 from workers import watchdog
-from workers._blocks import Batch
 from workers._isolated import Isolated
 from workers.child import CannotStart
-from workers.threads import limit_threads
+from workers.wire import Kind, message, messages, pack, unpack
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The messages that a scoring stage handles together. Their segments may be of several videos.
+
+
+class _Message(NamedTuple):
+    kind: Kind
+    uri: str
+    note: dict[str, Any]
+    segment: Segment | None
+
+
+class Batch:
+    """The messages of a block, unpacked.
+
+    Attributes:
+        clips: those of all its segments, in order.
+    """
+
+    def __init__(self, block: pa.Table) -> None:
+        self._messages = [
+            _Message(kind, uri, note, None if clips is None else unpack(note["source_id"], note["index"], clips))
+            for kind, uri, note, clips in messages(block)
+        ]
+        self._segments = [(uri, note, segment) for _, uri, note, segment in self._messages if segment is not None]
+        self.clips = [clip for *_, segment in self._segments for clip in segment.clips]
+        self._to_score = [sum(clip.row.get("gate") is None for clip in each.clips) for *_, each in self._segments]
+
+    def score(self, work: Callable[[Sequence[FinishedClip]], None], stage: str) -> None:
+        """Give all clips to `work`, which fills in their columns and never raises."""
+        if not self._segments:
+            return
+        with _Warnings() as said, ExitStack() as spans:
+            for uri, note, segment in self._segments:
+                spans.enter_context(span(stage, uri, segment=note["index"], clips=len(segment.clips)))
+            work(self.clips)
+        if said.messages:
+            _, note, _ = self._segments[0]
+            note.setdefault("warnings", []).extend(said.messages)
+
+    def charge(self, costs: Mapping[str, float]) -> None:
+        """Divide costs, by column of `schema.SOURCES`, among the segments by the clips that each had to score."""
+        weights = self._to_score if any(self._to_score) else [1] * len(self._segments)
+        total = sum(weights)
+        for (_, note, _), weight in zip(self._segments, weights, strict=True):
+            timings = note.setdefault("timings", {})
+            for column, cost in costs.items():
+                timings[column] = timings.get(column, 0.0) + cost * weight / total
+
+    def blocks(self, fields: Sequence[pa.Field], *, key_frames: bool, small_frames: bool) -> list[pa.Table]:
+        """One block for each message.
+
+        Args:
+            fields: those that the stage fills in, where `schema.CLIPS` may lack them.
+            key_frames, small_frames: whether a later stage needs these; else they are dropped here.
+        """
+        for *_, segment in self._segments:
+            segment.schema = merged_schema([segment.schema, pa.schema(fields)])
+        for clip in self.clips:
+            clip.keep_frames(key_frames=key_frames, small_frames=small_frames)
+        return [
+            message(kind, uri, note, None if segment is None else pack(segment))
+            for kind, uri, note, segment in self._messages
+        ]
+
+
+class _Warnings(logging.Handler):
+    """What the models say meanwhile (a batch that was halved), so that the driver can show it."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self.messages: list[str] = []
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.messages.append(record.getMessage())
+
+    def __enter__(self) -> "_Warnings":
+        logging.getLogger("curation").addHandler(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        logging.getLogger("curation").removeHandler(self)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
 
 
 class ScorerActor:
@@ -139,3 +228,15 @@ def _timed_by_batch(runner: Runner) -> Runner:
         return runner.score(clips)
 
     return replace(runner, score=score)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# How many threads the libraries of a worker process use: as many as it has CPUs.
+
+
+def limit_threads(count: int) -> None:
+    """Set it for PyTorch and OpenCV, in this process."""
+    import torch
+
+    torch.set_num_threads(count)
+    cv2.setNumThreads(count)

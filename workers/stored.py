@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from curation.clips.correction import JOB_FINDINGS, stored_parts
 from curation.dataset.media import Media
-from curation.dataset.scored_files import write_scored
+from curation.dataset.segment import write_scored
 from curation.dataset.storage import Storage
 from curation.dataset.tracing import span
 from curation.source import SourceSettings

@@ -19,14 +19,54 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from statistics import median
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from curation.dataset.attempts import TASKS, Attempt, Revoked, Run, with_claims, writing_as
 from curation.dataset.storage import Storage
 from curation.machine import cpu_count
-from workers.block_value import BlockValue
 from workers.cpu_clock import CpuClock, count_elsewhere
 from workers.node_check import NotShared, marked, unseen
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A context variable that lets go of its value when the block that set it ends.
+
+_V = TypeVar("_V")
+
+
+@dataclass
+class _Holder(Generic[_V]):
+    value: _V
+
+
+class BlockValue(Generic[_V]):
+    """A value for a block, and for the copies of its context while it lasts.
+
+    The timers of an object store's event loop keep copies of the caller's context. A plain `ContextVar` would let them
+    keep a whole job alive, and freeing its database on their thread during the exit aborts the process.
+    """
+
+    def __init__(self, name: str, default: _V) -> None:
+        self._default = default
+        self._variable: ContextVar[_Holder[_V] | None] = ContextVar(name, default=None)
+
+    def get(self) -> _V:
+        """Return the value of the innermost block, or the default."""
+        holder = self._variable.get()
+        return self._default if holder is None else holder.value
+
+    @contextmanager
+    def set_to(self, value: _V) -> Iterator[None]:
+        """Use this value in the block."""
+        holder = _Holder(value)
+        token = self._variable.set(holder)
+        try:
+            yield
+        finally:
+            holder.value = self._default
+            self._variable.reset(token)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
 
 
 class Trust(NamedTuple):

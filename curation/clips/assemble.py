@@ -18,16 +18,16 @@ import numpy as np
 from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
 
-from curation.clips._retag import retagged
 from curation.clips.check import check_clip
 from curation.clips.clip import ClipSpan, EncodedClip
 from curation.clips.encode import OUR_SPS_ID, Encoded, PieceEncoder, whole_clip_codec
-from curation.clips.keys import COPIED_CODECS
 from curation.clips.layout import Layout
-from curation.clips.mux import Sample, VideoTrack, encoded_track, write_mp4
+from curation.clips.mux import Sample, VideoTrack, _filtered, encoded_track, write_mp4
+from curation.clips.plan import COPIED_CODECS
 from curation.clips.quantizer import Quantizers, coarsest_qp_of
 from curation.clips.sound import Sound
 from curation.video import bitstream
+from curation.video.color import BT709
 from curation.video.info import VideoInfo
 from curation.video.packed import relabelled
 
@@ -324,3 +324,27 @@ def _display_matrix(frame: VideoFrame) -> tuple[int, ...] | None:
     """The 3x3 matrix that a player shows the frame with, if the film has one."""
     data: Any = frame.side_data.get("DISPLAYMATRIX")
     return None if data is None else tuple(int(each) for each in np.frombuffer(bytes(data), dtype=np.int32))
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Write color tags into the bitstream of a copied clip, without re-encoding it.
+#
+# The decoders of HEVC, VP9 and AV1 ignore the container's tags. Without this, readers take BT.601 for untagged HD.
+
+_FILTERS = {
+    "hevc": "hevc_metadata=matrix_coefficients={0}:colour_primaries={2}:transfer_characteristics={3}",
+    "av1": "av1_metadata=matrix_coefficients={0}:color_primaries={2}:transfer_characteristics={3}",
+    "vp9": "vp9_metadata=color_space={matrix}",
+}
+_VP9_MATRICES = {BT709: "bt709", 9: "bt2020"}
+
+
+def retagged(data: bytes, info: VideoInfo) -> bytes:
+    """A clip with packets of `info`, stating the matrix that players use where its bitstream states another or none."""
+    color = info.color
+    if color is None or info.codec not in _FILTERS or str(color.colorspace) == info.color_space:
+        return data
+    if color.colorspace not in _VP9_MATRICES:
+        return data
+    description = _FILTERS[info.codec].format(*color, matrix=_VP9_MATRICES[color.colorspace])
+    return _filtered(data, info.time_base, description)

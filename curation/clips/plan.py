@@ -14,22 +14,27 @@ All arithmetic is in pts units, so that kept and lost seconds add up exactly. Wh
 frames' exact times, so the container does not matter.
 """
 
+import functools
 import itertools
 import math
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from itertools import accumulate
+from typing import TYPE_CHECKING, NamedTuple
 
+import av
 import numpy as np
 from numpy.typing import NDArray
 
 from curation.clips.clip import MODES, ClipSpan, Mode
-from curation.clips.keys import entry_frames
 from curation.clips.layout import copied_end
+from curation.video import bitstream
 from curation.video.fields import cadence
 from curation.video.info import VideoInfo
+from curation.video.probe import open_again, packets_of
 
-if TYPE_CHECKING:  # the detectors behind it are slow to import
+if TYPE_CHECKING:
     from curation.cuts.cut import Cut
 
 SpeechAt = Callable[[NDArray[np.int64]], NDArray[np.float64]]
@@ -287,3 +292,84 @@ class _Film:
             if self.long_enough(a, stop):
                 pieces.append((a, stop))
         return pieces
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Which key frames copied packets may begin at. A key flag alone does not say so in H.264.
+#
+# There it also stands on the intra pictures of open GOPs. Frames after these may name frames before them (only to be
+# forgotten, in the best case), which a decoder reports as an error; and nothing in H.264 tells it that a splice lies
+# before them. So only IDR pictures count. In HEVC every key frame does, because its BLA picture type is made for
+# splices (H.265, 3.11); in VP9, AV1 and MPEG-4 a key frame stands alone.
+
+# Codecs whose packets mp4 takes, and of these the ones whose packets may follow re-encoded ones.
+COPIED_CODECS = ("h264", "hevc", "vp9", "av1", "mpeg4")
+SPLICED_CODECS = ("h264", "hevc", "vp9")
+
+
+@functools.lru_cache(maxsize=4)
+def entry_frames(info: VideoInfo) -> np.ndarray:
+    """Frame numbers, ascending, that copied packets may begin at; none in a codec that is not copied.
+
+    Reads the packets of an H.264 film once.
+
+    Raises:
+        CannotDecode: the file cannot be opened any more.
+    """
+    if info.decoder_options:  # only the first packet tells a decoder how to read the others
+        return np.flatnonzero(info.keyframe[:1])
+    if info.codec not in COPIED_CODECS:
+        return np.empty(0, dtype=np.int64)
+    return _idr_frames(info) if info.codec == "h264" else np.flatnonzero(info.keyframe)
+
+
+def _idr_frames(info: VideoInfo) -> np.ndarray:
+    number_of = {int(info.pts[key]): int(key) for key in np.flatnonzero(info.keyframe)}
+    found: list[int] = []
+    container, stream = open_again(info)
+    with container:
+        try:
+            size = bitstream.length_size("h264", stream.codec_context.extradata)
+            for packet in packets_of(container, stream, times=info.corrected_times):
+                if packet.is_keyframe and packet.size:
+                    at = packet.pts if packet.pts is not None else packet.dts
+                    number = number_of.get(at) if at is not None else None
+                    if number is not None and bitstream.is_idr(bitstream.split(bytes(packet), size)):
+                        found.append(number)
+        except (av.error.FFmpegError, ValueError):
+            pass  # a broken header or tail; the clips that need it fail later, by name
+    return np.array(sorted(found), dtype=np.int64)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The clips of a plan that a video does not have yet, after `clips.min` was lowered.
+
+
+class StoredClip(NamedTuple):
+    """Where a clip of the dataset lies in its video."""
+
+    start_pts: int
+    end_pts: int
+    shot: int
+
+
+def remaining(planned: Plan, stored: Sequence[StoredClip]) -> Plan:
+    """Return the plan without the clips that share a frame with a stored one.
+
+    A lower minimum can split a shot at a doubtful cut, which shifts the numbers of all later shots. So each clip's
+    number continues from the stored clip before it.
+    """
+    stored = sorted(stored)
+    furthest = list(accumulate(stored, _ending_later))  # spans may overlap
+    clips, shift = [], 0
+    for clip in planned.spans:
+        started = bisect_left(stored, clip.end_pts, key=lambda each: each.start_pts)
+        if started and furthest[started - 1].end_pts > clip.start_pts:
+            shift = furthest[started - 1].shot - clip.shot
+        else:
+            clips.append(replace(clip, shot=clip.shot + shift))
+    return replace(planned, spans=clips)
+
+
+def _ending_later(first: StoredClip, second: StoredClip) -> StoredClip:
+    return second if second.end_pts > first.end_pts else first

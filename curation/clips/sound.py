@@ -19,7 +19,7 @@ from av.audio.frame import AudioFrame
 from av.audio.resampler import AudioResampler
 from av.audio.stream import AudioStream
 
-from curation.video.mixing import to_mono, to_stereo, within_full_scale
+from curation.video.audio import to_mono, to_stereo, within_full_scale
 
 # Copied: every packet decodes without the ones before it (but for the overlap of one transform window). Not MP3, whose
 # packets borrow bits from earlier ones; a copied clip of it begins with a decoding error.

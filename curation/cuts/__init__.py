@@ -45,7 +45,7 @@ def detector_version(name: str) -> str:
     """The name, with the version and the hashes of the detector's weights if it has any."""
     from curation.cuts.cascade import judge, verify
     from curation.weights.packaged import TRANSNETV2
-    from curation.weights.versions import HASH_DIGITS, with_hashes
+    from curation.weights.registry import HASH_DIGITS, with_hashes
 
     if name == "cascade":
         return with_hashes(f"{name}@{_CASCADE_VERSION}", judge.WEIGHTS, verify.WEIGHTS)

@@ -22,14 +22,14 @@ from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from curation.dataset import _fence, _spares
+from curation.dataset import _fence
 from curation.dataset._fence import OPEN, REVOKED, Fence
 from curation.dataset._fence import Revoked as Revoked
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
 
 PREFIX = ".attempts-"
-SPARES = _spares.FOLDER
+SPARES = _fence.FOLDER
 ACTORS, TASKS, OWNER = "actors", "tasks", "owner"
 """The kinds of runs. One of actors holds the lock on the tables, while tasks can run beside a job."""
 _T = TypeVar("_T")
@@ -146,14 +146,14 @@ def restore_lost(storage: Storage) -> list[str]:
 def _keep_spares(storage: Storage, folder: str) -> None:
     """Give a spare to each file that the revoked writers of this folder were deleting."""
     for path in storage.files_below(folder):
-        if not path.endswith(_spares.NOTE):
+        if not path.endswith(_fence.NOTE):
             continue
         try:
             note = json.loads(storage.read(path))
         except FileNotFoundError:  # the deletion is over
             continue
         tree = Storage(storage.fs.unstrip_protocol(note["root"]))
-        spares = f"{SPARES}/{path.rpartition('/')[2].removesuffix(_spares.NOTE)}"
+        spares = f"{SPARES}/{path.rpartition('/')[2].removesuffix(_fence.NOTE)}"
         tree.write(f"{spares}.json", json.dumps(note["names"]).encode())
         tree.each(partial(_copy_into, tree, spares), note["names"])
         for fence in _fence.active():

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from curation.dataset._times import literal
+from curation.dataset._time_columns import literal
 
 _VIDEO_TOKEN, _END_TOKEN = "<__dj__video>", "<|__dj__eoc|>"
 _TOKENS = re.compile(r"\s*(?:<\|?__dj__\w+\|?>\s*)+")

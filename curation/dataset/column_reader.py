@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset._prefetch import can_prefetch, prefetch
+from curation.dataset._byte_ranges import can_prefetch, prefetch
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.extra_columns import conformed, merged_schema, with_free_names
 from curation.dataset.footers import checked_chunks, open_parquet

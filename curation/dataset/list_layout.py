@@ -15,15 +15,21 @@ from typing import Any, NamedTuple
 from curation.dataset._time_columns import (
     FRAMES,
     SECONDS_PER,
+    frame_number,
     frames_in,
     is_duration,
+    is_empty,
+    is_time,
     likely_spans,
+    literal,
+    milliseconds,
     range_in,
     rate_column,
+    seconds,
     span_columns,
+    timecode,
     unit_of,
 )
-from curation.dataset._times import frame_number, is_empty, is_time, literal, milliseconds, seconds, timecode
 from curation.dataset.caption_cells import caption_in, likely_captions, of_video
 from curation.fetch.entry import Span, Time, seconds_at
 from curation.fetch.location import is_unicode

@@ -6,9 +6,11 @@ settings (names, order, timestamps in the tar are all fixed), so writing a segme
 """
 
 import io
+import json
 import tarfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import groupby
 from typing import Any
 
 import pyarrow as pa
@@ -98,3 +100,20 @@ def add_member(tar: tarfile.TarFile, name: str, data: bytes | memoryview) -> tup
     offset = tar.offset + _BLOCK
     tar.addfile(member, io.BytesIO(data))
     return offset, len(data)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The files in which new scores of stored clips wait for a compaction: one for each source of a segment.
+
+
+def write_scored(
+    storage: Storage, name: str, rows: pa.Table, source_ids: Sequence[str], timings: Mapping[str, float]
+) -> None:
+    """`name`: of the first source's file, with that source's id in it. The timings are divided by number of clips."""
+    start = 0
+    for source, clips in groupby(source_ids):
+        some = rows.slice(start, len(list(clips)))
+        spent = {key: seconds * some.num_rows / rows.num_rows for key, seconds in timings.items()}
+        some = some.replace_schema_metadata({"timings": json.dumps(spent)})
+        storage.write(name.replace(source_ids[0], source, 1) if start else name, parquet_bytes(some))
+        start += some.num_rows

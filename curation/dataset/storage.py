@@ -34,9 +34,9 @@ from curation.dataset._sync import make_folder, sync, sync_folder
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment_copies import keep_copy, read_copy
 from curation.dataset.store_cache import Entry, Listings
+from curation.errors import writing_scratch
+from curation.fetch.failures import describe_failure
 from curation.fetch.location import file_system, local_uri
-from curation.fetch.store_errors import describe_failure
-from curation.scratch import writing_scratch
 
 TEMPORARY_PREFIX = ".tmp-"
 """Names that a killed writer may leave behind; no reader looks at them and `remove_leftovers` deletes them."""

@@ -25,9 +25,8 @@ from curation.dataset.large_columns import reordered
 from curation.dataset.schema import Score, scores_of
 from curation.decisions.clip_set import ClipSet, Spaced
 from curation.decisions.columns import CROPPED, DERIVED, MASKED, OTHER, WITHOUT_COLUMN, Column, filterable, precision
-from curation.decisions.part_scores import PartScores
+from curation.decisions.part_scores import PartScores, Results
 from curation.decisions.ranks import CountedRanks, select
-from curation.decisions.results import Results
 from curation.decisions.score_columns import Provenance, _codes, columns_of, nullable, whole_us
 from curation.decisions.survey import Survey, group_of, survey_part
 

@@ -19,11 +19,11 @@ import pyarrow.parquet as pq
 from curation.dataset import schema
 from curation.dataset.column_reader import naming_damage
 from curation.dataset.footers import checked_chunks
-from curation.decisions._clip_view import quote
 from curation.decisions.by_part import Scores, lasting, most_first, reusable, stored_rows, value_counts
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
 from curation.decisions.part_scores import PartScores
+from curation.decisions.score_table import quote
 from curation.scorers.captions.kinds import CAPTIONS
 
 READ = 30_000

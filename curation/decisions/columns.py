@@ -11,7 +11,7 @@ from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import BOX_COLUMNS, crop_loss, delivered_rate, even_span, judged_loss
 from curation.clips.mask import MASK
 from curation.dataset import schema
-from curation.decisions import masking
+from curation.decisions import repairs
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.scoring.column import SCORED_ON, Words
 
@@ -27,7 +27,7 @@ RESERVED = frozenset(
         "crop_box",
         "header_crop",
         MASK,
-        masking.OVERLAYS,
+        repairs.OVERLAYS,
         BALANCE,
         SPLIT,
         COPIES,
@@ -63,7 +63,7 @@ class Column(schema.Score):
 
     def numbers(self, clips: pa.Table) -> np.ndarray:
         """Its values as they are compared, NaN where there is no finite one: (rows,)."""
-        given = [clips] if self.reads_lists else [masking.floats(clips[name]) for name in self.reads]
+        given = [clips] if self.reads_lists else [repairs.floats(clips[name]) for name in self.reads]
         with np.errstate(all="ignore"):
             values: np.ndarray = (self.formula(*given) if self.formula else given[0]).astype(precision(self))
         values[~np.isfinite(values)] = np.nan
@@ -133,9 +133,9 @@ DERIVED = (
            inputs=("duration_s", "clean_start_s", "clean_end_s"), formula=_trim_loss,
            words=Words("time trimmed off", high="too much trimmed off")),
     Column("mask_area", "number", "fraction", "how much of the image `overlays: mask` ever covers", "low",
-           inputs=masking.AREA_INPUTS, formula=masking.mask_area, reads_lists=True),
+           inputs=repairs.AREA_INPUTS, formula=repairs.mask_area, reads_lists=True),
     Column("mask_on_face", "number", "fraction", "how much of the main faces the mask covers", "low",
-           inputs=masking.FACE_INPUTS, formula=masking.mask_on_face, reads_lists=True),
+           inputs=repairs.FACE_INPUTS, formula=repairs.mask_on_face, reads_lists=True),
 )  # fmt: skip
 
 
@@ -183,7 +183,7 @@ UNCROPPED = (
 MASKED = (
     *UNCROPPED,
     Column("overlay_left.masked", "number", "probability", "an overlay is left outside the mask", "low",
-           inputs=masking.LEFT_INPUTS, formula=masking.overlay_left_unmasked, reads_lists=True),
+           inputs=repairs.LEFT_INPUTS, formula=repairs.overlay_left_unmasked, reads_lists=True),
 )  # fmt: skip
 """With `overlays: mask`, a rule on NAME reads NAME.masked of a masked clip, where there is such a score or column."""
 
@@ -222,7 +222,7 @@ WITHOUT_COLUMN = {
         schema.FOUND,
         schema.BY_HAND,
         schema.Score(COPIES, "label", "", "of several copies of the same footage, only the best clip is kept"),
-        schema.Score(masking.OVERLAYS, "label", "", "overlays that no crop or trim removes are masked"),
+        schema.Score(repairs.OVERLAYS, "label", "", "overlays that no crop or trim removes are masked"),
         schema.Score(BALANCE, "label", "", "a budget, and a limit per source, for the clips that pass the other rules"),
         schema.Score(SPLIT, "label", "", "the fraction of the source videos that is held out for validation"),
     )

@@ -32,7 +32,6 @@ from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import Column, has_integers, precision
 from curation.decisions.copies import was_compared
 from curation.decisions.large_integers import integer_at
-from curation.decisions.masking import OVERLAYS
 from curation.decisions.part_scores import PartScores
 from curation.decisions.ranks import CountedRanks, ranks_within
 from curation.decisions.reasons import (
@@ -48,6 +47,7 @@ from curation.decisions.reasons import (
     reasons,
     remembered,
 )
+from curation.decisions.repairs import OVERLAYS
 from curation.decisions.rules import Rule, Rules, RulesError
 from curation.decisions.sampling_rules import COPIES
 from curation.decisions.score_columns import over_blocks

@@ -14,10 +14,9 @@ from curation.decisions.by_part import Scores, reusable
 from curation.decisions.clip_set import ClipSet, Spaced
 from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN
 from curation.decisions.decide import judge
-from curation.decisions.part_scores import PartScores, score_of
+from curation.decisions.part_scores import PartScores, digest_of, score_of
 from curation.decisions.ranks import CountedRanks
 from curation.decisions.reasons import Bound, judged_score, read_for
-from curation.decisions.results import digest_of
 from curation.decisions.score_columns import over_blocks
 from curation.decisions.score_table import QUANTILES, TOP, high_column, low_column
 

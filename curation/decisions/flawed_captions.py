@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.advice import Advised
-from curation.scorers.captions.answers.written import FLAWS, NONE
+from curation.scorers.captions.answers.check import FLAWS, NONE
 from curation.scorers.captions.caption_flaws import BAD_ANSWERS, flaw
 from curation.scorers.captions.scorer import ANY_CAPTION
 

@@ -19,12 +19,10 @@ from curation.dataset.schema import SCORES
 from curation.scorers.audio.scorer import MODEL as AUDIO_LEVELS
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import Column, all_fields
-from curation.scoring.dependencies import columns_of, inputs_of
-from curation.scoring.plan import Task
+from curation.scoring.plan import Task, columns_of, inputs_of
 from curation.scoring.scorer import SOURCE
-from curation.weights.registry import Choice, class_of
+from curation.weights.registry import Choice, class_of, stored_versions
 from curation.weights.retired import earlier_versions
-from curation.weights.versions import stored_versions
 
 MOTION = "motion"
 """What plays the role of those columns that need no model."""

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from curation.dataset.numbers import is_large_integer
 from curation.decisions.columns import BUILT_IN, Column, precision
 from curation.decisions.rules import Rule
+from curation.scoring.finished_clip import FinishedClip
 
 _AS_LIKE = str.maketrans({"*": "%", "?": "_", "%": r"\%", "_": r"\_", "\\": "\\\\"})
 
@@ -57,3 +58,15 @@ def breaks(rule: Rule, row: Mapping[str, Any]) -> bool:
     low, high, mean = values.min(), values.max(), kind(values.mean(dtype=np.float64))
     low, high = {"any": (low, high), "all": (high, low), "mean": (mean, mean)}[rule.frames]
     return bool((rule.min is not None and low < kind(rule.min)) or (rule.max is not None and high > kind(rule.max)))
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Gates: rules that stop a clip during the job, so that later stages do not work on it.
+
+
+def apply_gates(clip: FinishedClip, gates: Sequence[Rule]) -> None:
+    """Record the first gate that the clip breaks, and free its frames. A missing value breaks none."""
+    row = clip.row | {"media_size": len(clip.data)}
+    clip.row["gate"] = row.get("gate") or next((gate.score for gate in gates if breaks(gate, row)), None)
+    if clip.row["gate"]:
+        clip.keep_frames(key_frames=False, small_frames=False)

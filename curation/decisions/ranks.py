@@ -15,8 +15,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.decisions.clip_set import ClipSet
-from curation.decisions.part_scores import PartScores
-from curation.decisions.results import Results
+from curation.decisions.part_scores import PartScores, Results
 
 _BITS = 16
 _PIECES = 16  # counts of so many parts are added up at once

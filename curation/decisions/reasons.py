@@ -30,10 +30,9 @@ from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import OTHER, UNCROPPED, WITHOUT_COLUMN, Column, precision
 from curation.decisions.copies import Contest, contest_of, worse_copies
 from curation.decisions.large_integers import clips_beyond, needs_integers
-from curation.decisions.masking import MAX_OF_FACE, OVERLAYS
 from curation.decisions.matching import refused
-from curation.decisions.part_scores import PartScores, score_of
-from curation.decisions.results import digest_of
+from curation.decisions.part_scores import PartScores, digest_of, score_of
+from curation.decisions.repairs import MAX_OF_FACE, OVERLAYS
 from curation.decisions.rules import Rule
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
 from curation.decisions.score_columns import _absent

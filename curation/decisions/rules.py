@@ -24,7 +24,7 @@ A clip is kept when no rule drops it. A rule names a score or any scalar column 
 `crop: auto`, beside the rules or among them, judges clips by their clean rectangle and makes exports deliver it
 (`curation.clips.delivery`). It brings the rule `crop_loss: {max: 0.4}`, unless there is one on `crop_loss`.
 `overlays: mask`, in either place too, is short for `overlays: {mask: 20%}`, and implies `crop: auto`
-(`curation.decisions.masking`).
+(`curation.decisions.repairs`).
 """
 
 import math
@@ -42,7 +42,7 @@ from curation.dataset import schema
 from curation.dataset.as_written import number, shown
 from curation.dataset.numbers import is_large_integer
 from curation.decisions.columns import BOOLEAN, BUILT_IN, Column, suggested
-from curation.decisions.masking import MAX_AREA, OVERLAYS
+from curation.decisions.repairs import MAX_AREA, OVERLAYS
 from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT, Balance, read_balance
 
 Frames = Literal["any", "all", "mean"]

@@ -13,8 +13,7 @@ import pyarrow.compute as pc
 
 from curation.decisions.by_part import Scores, clips_where
 from curation.decisions.clip_set import ClipSet
-from curation.decisions.copies import without_takes
-from curation.decisions.links import chains, links
+from curation.decisions.copies import chains, links, without_takes
 from curation.decisions.part_scores import PartScores
 from curation.decisions.videos import counted_runs, draws_of, run_draws, runs_of
 

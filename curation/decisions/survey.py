@@ -9,9 +9,8 @@ import numpy as np
 
 from curation.dataset.schema import Score
 from curation.decisions.columns import OTHER, Column
-from curation.decisions.part_scores import PartScores
+from curation.decisions.part_scores import PartScores, digest_of
 from curation.decisions.ranks import DigitCounts, first_digits
-from curation.decisions.results import digest_of
 from curation.decisions.score_columns import Provenance, _absent, columns_of, recoded
 
 

@@ -13,10 +13,9 @@ from fsspec.implementations.local import LocalFileSystem
 from curation.errors import CannotDecode
 from curation.fetch import segmented
 from curation.fetch import web_page as _web_page
-from curation.fetch._dead_links import check_redirect
 from curation.fetch.archives import Archives
 from curation.fetch.content_credentials import SOURCE_TYPE, UNKNOWN
-from curation.fetch.failures import failure_of
+from curation.fetch.failures import check_redirect, failure_of
 from curation.fetch.frame_folder import write_video
 from curation.fetch.input_policy import check_allowed
 from curation.fetch.location import file_system, is_unicode, is_web, without_query

@@ -18,7 +18,9 @@ from typing import NamedTuple, Self
 
 from fsspec.config import conf
 
-from curation.fetch.member import member_of
+from curation.fetch.member import archive_kind, member_of
+from curation.fetch.signature import VIDEO_SUFFIXES
+from curation.url_secrets import without_secrets
 
 AZURE = "azure"
 SCHEMES = {"s3": ("s3", "s3a"), "gcs": ("gs", "gcs"), AZURE: ("abfs", "az", "abfss")}
@@ -133,3 +135,25 @@ def _azure_option(name: str) -> str:
         if value := conf.get(scheme, {}).get(name):
             return str(value)
     return os.environ.get(f"AZURE_STORAGE_{name.upper()}", "")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Recognise a URL that has a password or a signature: as exports show it, or with a renewed signature.
+
+
+def unsigned(uri: str) -> str:
+    """Return what stays when a file's URL is signed again. In `get?token=...`, the secret may be all that names it."""
+    name = last_segment(uri)
+    names_file = archive_kind(name) or name.lower().rpartition(".")[2] in (*VIDEO_SUFFIXES, "parquet")
+    return without_secrets(uri) if names_file else uri
+
+
+def last_segment(uri: str) -> str:
+    """Return the end of a URL's path, which all of its forms share."""
+    return re.split("[?#]", without_secrets(uri))[0].rpartition("/")[2]
+
+
+def names_signed_url(name: str, uri: str) -> bool:
+    """Whether `uri` has secrets, and `name` is its file name, or the same URL with other secrets or none."""
+    shown = without_secrets(uri)
+    return shown != uri and (unsigned(name) == shown or name in (shown.rpartition("/")[2], last_segment(uri)))

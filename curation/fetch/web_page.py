@@ -12,7 +12,7 @@ import av
 
 from curation.errors import CannotDecode
 from curation.fetch import input_policy
-from curation.fetch._dead_links import video_name
+from curation.fetch.failures import video_name
 from curation.fetch.input_policy import Forbidden, Guard
 from curation.fetch.location import SILENT_S
 from curation.fetch.opt_out import OnHeaders

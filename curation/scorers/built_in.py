@@ -1,6 +1,6 @@
 """The list of the built-in scorers."""
 
-from curation.scorers.aesthetic.scorer import Aesthetic
+from curation.scorers.aesthetic import Aesthetic
 from curation.scorers.audio.scorer import Levels
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.continuity import Continuity
@@ -20,7 +20,7 @@ from curation.scorers.similarity import Similarity
 from curation.scorers.speech.scorer import Speech
 from curation.scorers.text.scorer import Text
 from curation.scorers.transcript.scorer import Transcript
-from curation.scoring.dependencies import recording_crops
+from curation.scoring.plan import recording_crops
 from curation.scoring.scorer import Scorer
 
 SCORERS = recording_crops(

@@ -20,7 +20,7 @@ from typing import Any
 import cloudpickle
 
 from curation.scoring.column import TYPES, Column, Words
-from curation.scoring.dependencies import inputs_of, recording_crops
+from curation.scoring.plan import inputs_of, recording_crops
 from curation.scoring.scorer import SOURCE, Audio, ClipInput, Context, Frames, Scorer
 
 ENTRY_POINTS = "clipmill.scorers"

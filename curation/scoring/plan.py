@@ -1,11 +1,11 @@
 """Which scorers a job runs, for which columns, in which stages. No model is loaded and no user's code is imported."""
 
+import graphlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from curation.scoring.column import Column
-from curation.scoring.dependencies import columns_of, in_order, inputs_of
-from curation.scoring.scorer import SOURCE, Frames, Scorer, covers
+from curation.scoring.scorer import SOURCE, Frames, Scorer, covers, follows_crop
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import Choice, name_of
 from curation.weights.remote import LocalWeights
@@ -132,3 +132,37 @@ def by_stage(tasks: Iterable[Task]) -> dict[str, list[Task]]:
 def uses(tasks: Iterable[Task], shared: Frames) -> bool:
     """Whether these frames of the shared decode must travel with the clips."""
     return any(covers(shared, task.frames) for task in tasks if task.stage != SOURCE)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Which columns scorers give and read, and the order that follows from it.
+
+
+def columns_of(scorers: Iterable[Scorer]) -> dict[str, Column]:
+    """Their columns, by the names in Parquet."""
+    return {column.column: column for scorer in scorers for column in scorer.columns}
+
+
+def inputs_of(scorer: Scorer, column: Column) -> tuple[str, ...]:
+    """The columns that one is computed from, by their names in Parquet."""
+    return tuple(name.replace(".", "_") for name in (*scorer.needs, *column.made_of))
+
+
+def in_order(scorers: list[Scorer]) -> list[Scorer]:
+    """Each after those whose columns it needs. Raises graphlib.CycleError."""
+    place = {name: number for number, scorer in enumerate(scorers) for name in columns_of([scorer])}
+    order = graphlib.TopologicalSorter[int](dict.fromkeys(range(len(scorers)), ()))
+    for number, scorer in enumerate(scorers):
+        needed = {place.get(name, number) for column in scorer.columns for name in inputs_of(scorer, column)}
+        order.add(number, *sorted(needed - {number}))
+    return [scorers[number] for number in order.static_order()]
+
+
+def recording_crops(*scorers: Scorer) -> tuple[Scorer, ...]:
+    """Give the field `scored_on` to the columns of the scorers that see the crop, or read a column that did."""
+    recorded: set[str] = set()
+    for scorer in scorers:
+        if follows_crop(scorer.frames) or recorded.intersection(scorer.needs):
+            scorer.columns = tuple(column.recording_crop() for column in scorer.columns)
+            recorded.update(columns_of([scorer]))
+    return scorers

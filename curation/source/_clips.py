@@ -9,25 +9,25 @@ from typing import Any
 import cv2
 import numpy as np
 
+from curation.clips.check import failure_of
 from curation.clips.clean_range import clean_range
 from curation.clips.clip import ClipFailure, ClipSpan, EncodedClip, Mode, Stretch
 from curation.clips.cut import cut_clips
 from curation.clips.delivery import DISTINCT_FRAMES, MAX_LOSS, plan_delivery
-from curation.clips.remaining import StoredClip
+from curation.clips.plan import StoredClip
 from curation.clips.spans import Spans, disjoint
-from curation.clips.validate import failure_of
 from curation.cuts.cut import Cut
 from curation.cuts.ranges import Range
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.segment import Segment
 from curation.dataset.steps import Steps
-from curation.decisions.gates import apply_gates
+from curation.decisions.matching import apply_gates
 from curation.errors import CannotDecode
 from curation.fetch.content_credentials import SOURCE_TYPE, combined_types
 from curation.fetch.entry import Entry
 from curation.scorers.built_in import built_in_scorers
 from curation.scorers.frames import ClipFrames
-from curation.scorers.overlays.aligned_edge import aligned_columns
+from curation.scorers.overlays._crop import aligned_columns
 from curation.scorers.overlays.overlays import SourceLayout
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.finished_clip import FinishedClip

@@ -15,18 +15,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from curation.clips.plan import Plan
-from curation.clips.remaining import StoredClip, remaining
+from curation.clips.plan import Plan, StoredClip, remaining
 from curation.clips.spans import Spans, id_with_spans
 from curation.cuts import detector, detector_version
 from curation.cuts.cut import Cut, CutDetector
 from curation.cuts.margins import cuts_for_job
 from curation.cuts.paper.detector import cuts_per_pass
 from curation.cuts.ranges import Frames, split, tapered
-from curation.dataset.schema import CONTENT_ID, MIN_CLIP
+from curation.dataset.schema import CONTENT_ID, MIN_CLIP, add_timings
 from curation.dataset.segment import ADDED_INDEX, Segment, segment_name
 from curation.dataset.steps import CannotSave, Handover, Steps
-from curation.dataset.timings import add_timings
 from curation.errors import CannotDecode
 from curation.fetch.content_credentials import read_declarations
 from curation.fetch.entry import Entry

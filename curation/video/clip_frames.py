@@ -13,8 +13,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.errors import CannotDecode
-from curation.scratch import writing_scratch
+from curation.errors import CannotDecode, writing_scratch
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
 from curation.video.luma import ClipLuma, collecting

@@ -9,9 +9,8 @@ from av.video.stream import VideoStream
 from curation.errors import CannotDecode
 from curation.video._opening import film_streams
 from curation.video.info import VideoInfo
-from curation.video.not_flat import refuse_projection
+from curation.video.not_flat import refuse_projection, refuse_stereo
 from curation.video.probe import open_again, packets_of
-from curation.video.stereo import refuse_stereo
 
 _SUFFIXES = {
     "mp4": "f4v ismv m4v qt",

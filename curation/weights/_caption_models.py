@@ -99,7 +99,7 @@ CAPTION_MODELS = (
     Implementation(
         "caption_merge",
         "clip_select",
-        "curation.scorers.captions.clip_merge:ClipMerger",
+        "curation.scorers.captions.merge:ClipMerger",
         (CLIP_B32,),
         "joins the sentences that CLIP ViT-B/32 finds closest to the frames; rewrites nothing",
         options={"architecture": "ViT-B-32-quickgelu", "int8": True},

@@ -212,7 +212,7 @@ _ALL = (
     Implementation(
         "aesthetic",
         "laion_linear_vit_l14",
-        "curation.scorers.aesthetic.heads:LaionAesthetic",
+        "curation.scorers.aesthetic:LaionAesthetic",
         (
             UrlWeights(
                 f"{_LAION}sa_0_4_vit_l_14_linear.pth",
@@ -230,7 +230,7 @@ _ALL = (
     Implementation(
         "aesthetic",
         "laion_linear_vit_b32",
-        "curation.scorers.aesthetic.heads:LaionAesthetic",
+        "curation.scorers.aesthetic:LaionAesthetic",
         (
             UrlWeights(
                 f"{_LAION}sa_0_4_vit_b_32_linear.pth",
@@ -248,7 +248,7 @@ _ALL = (
     Implementation(
         "aesthetic",
         "laion_mlp_vit_l14",
-        "curation.scorers.aesthetic.heads:LaionAesthetic",
+        "curation.scorers.aesthetic:LaionAesthetic",
         (
             UrlWeights(
                 "https://github.com/christophschuhmann/improved-aesthetic-predictor/raw/main/"

@@ -18,7 +18,7 @@ import numpy as np
 from curation.fetch.path_option import LocalPath
 from curation.plural import agreeing, plural
 from model.commands.study import study
-from model.evaluation.errors import EvaluationError
+from model.errors import EvaluationError
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})

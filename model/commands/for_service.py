@@ -17,9 +17,8 @@ from typing import Any, NamedTuple
 from curation.cluster.nodes import RayNode
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
-from curation.fetch.allowed_weights import check_weight_files
-from curation.fetch.braces import expand_braces
-from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy
+from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy, check_weight_files
+from curation.fetch.location import expand_braces
 from model.data.buckets import Bucket
 from model.data.shards import DataError, _opened, find_shards, folder_of
 from model.errors import ModelDirectoryError
@@ -177,8 +176,7 @@ def _describe_data(config: TrainConfig, workers: _Workers | None) -> tuple[list[
 def _needs(config: TrainConfig, stage: StageConfig, buckets: Sequence[Bucket], workers: _Workers) -> dict[str, int]:
     """Return the bytes that the smallest layout needs, or nothing unless the run starts from a whole model."""
     from model.training.family import family_class
-    from model.training.step.hardware import H100_TFLOPS, Hardware
-    from model.training.step.layout import choose_layout
+    from model.training.step.layout import H100_TFLOPS, Hardware, choose_layout
     from model.training.tools.resources import disk_bytes, host_bytes
 
     if config.model.autoencoder != "from start":

@@ -17,8 +17,7 @@ from curation import gpu as _gpu
 from curation.fetch.path_option import LocalPath
 from model._device import UnusableGpu
 from model.families.wan.single_file import refuse_single_file
-from model.tasks._published import how_to_download
-from model.tasks.description import GUIDERS
+from model.tasks.description import GUIDERS, how_to_download
 
 DTYPES = {"float32": torch.float32, "bfloat16": torch.bfloat16, "float16": torch.float16}
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]

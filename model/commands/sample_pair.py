@@ -12,8 +12,8 @@ from pathlib import Path
 
 from curation.cluster.connection import cluster
 from curation.dataset.storage import Storage
+from curation.runs.files import step_folder
 from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder, step_video
-from curation.runs.steps import step_folder
 
 
 def write_pair(folder: str) -> str | None:

@@ -13,7 +13,7 @@ import click
 
 from curation.fetch.path_option import LocalPath
 from curation.plural import agreeing, plural
-from model.evaluation.errors import EvaluationError
+from model.errors import EvaluationError
 
 
 @click.group("study")

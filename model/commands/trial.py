@@ -50,7 +50,7 @@ def run_command(folder: Path, place: int) -> None:
     """Train, sample and score."""
     import torch
 
-    from model.evaluation.errors import EvaluationError
+    from model.errors import EvaluationError
     from model.evaluation.trial import run_trial
 
     if gpus := torch.cuda.device_count():

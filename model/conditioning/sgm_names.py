@@ -4,7 +4,7 @@
   temporal decoder adds `time_stack`, `mix_factor` and `conv_out.time_mix_conv` (sgm's `VideoDecoder`).
 * The image encoder is open_clip's image tower.
 
-`model/network/key_layouts.py` does the same for the UNet, `model/tasks/sgm_checkpoint.py` puts the file together.
+`model/network/checkpoints.py` does the same for the UNet, `model/tasks/sgm_checkpoint.py` puts the file together.
 """
 
 from __future__ import annotations

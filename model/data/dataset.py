@@ -21,8 +21,7 @@ from curation.dataset.trigger_word import with_trigger
 from model.data.buckets import Bucket
 from model.data.decode import CannotRead, read_clip, read_image
 from model.data.latents import read_latents
-from model.data.order import Batch, BatchPlan
-from model.data.randomness import Purpose, Streams
+from model.data.order import Batch, BatchPlan, Purpose, Streams
 from model.data.sample import TrainingSample
 from model.data.shards import MEDIA, SampleError, member_of, plain_caption
 from model.data.table import SampleTable

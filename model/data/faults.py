@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from curation.dataset.attempts import Revoked
 from curation.dataset.shard_listing import VersionError
-from curation.fetch.store_errors import is_refusal
+from curation.fetch.failures import is_refusal
 from curation.stored_records import NewerFormat
 
 log = logging.getLogger("clipmill.train")

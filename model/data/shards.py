@@ -38,7 +38,7 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.shard_summary import FACTS, facts_of_export, roles
 from curation.dataset.storage import DESKTOP_FILES
-from curation.fetch.braces import expand_braces
+from curation.fetch.location import expand_braces
 from curation.plural import agreeing, plural
 from model.data.decode import measured_facts
 from model.data.faults import is_passing, retry

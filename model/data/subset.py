@@ -62,7 +62,7 @@ def subset_index(versions: Versions, source: str, name: str) -> Hold:
     hold = Hold(f"subset-{version}", version, "cache")
     if made := versions.hold(hold.name):
         return made
-    from curation.decisions.crop import repairs_of  # imports DuckDB, which most runs do not need
+    from curation.decisions.repairs import repairs_of  # imports DuckDB, which most runs do not need
 
     export = shlex.join(["clipmill", "export", storage.root, "--decision"])
     own_shards = f"or give {name} shards of its own: {export} {name}"

@@ -15,7 +15,7 @@ import torch
 from model.data._splits import held_out_folders
 from model.data.latents import autoencoder_hash
 from model.data.overlap import video_of
-from model.evaluation.errors import EvaluationError
+from model.errors import EvaluationError
 from model.families.svd.family import Svd
 from model.families.wan.directory import boundary_of, is_wan, usual_shape
 from model.families.wan.family import Wan

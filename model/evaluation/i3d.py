@@ -23,7 +23,7 @@ from curation.weights import packaged
 from curation.weights import published as _published
 from curation.weights.fetch import fetched
 from curation.weights.packaged import WeightsUnavailable
-from model.evaluation.errors import EvaluationError
+from model.errors import EvaluationError
 
 WEIGHTS = packaged._I3D
 """Its checksum identifies the weights in results, whichever file they were read from."""

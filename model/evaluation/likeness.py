@@ -10,7 +10,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from model.evaluation.errors import EvaluationError
+from model.errors import EvaluationError
 from model.video_io import from_bytes
 
 Metric = Callable[[np.ndarray, np.ndarray], list[float]]

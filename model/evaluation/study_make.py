@@ -20,7 +20,7 @@ from PIL import Image
 
 from curation.dataset.lists import ListError, read_list
 from curation.plural import agreeing
-from model.evaluation.errors import EvaluationError
+from model.errors import EvaluationError
 from model.evaluation.study import SITTING, Study, Task
 from model.evaluation.videos import Video, by_name, find_videos, first_frames
 from model.video_io import from_bytes, write_video

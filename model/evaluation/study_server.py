@@ -19,7 +19,7 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Body, FastAPI, HTTPException, Query
 from fastapi.responses import FileResponse, HTMLResponse
 
-from model.evaluation.errors import EvaluationError
+from model.errors import EvaluationError
 from model.evaluation.study import SITTING, Study, Task, Vote, parse_vote, prefers_mosaic, read_votes
 
 PAGE = Path(__file__).with_name("study.html")

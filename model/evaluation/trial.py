@@ -17,24 +17,33 @@ import shutil
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
-from functools import reduce
+from functools import cache, reduce
 from pathlib import Path
 from typing import Any
 
+import cv2
 import numpy as np
 import torch
+from scipy.stats import wasserstein_distance
 
+from curation.cuts.cascade.detector import LearnedDetector
 from curation.machine import cpu_count
+from curation.scorers.motion.coarse_flow import FLOW_SHORT_SIDE_PX, PAIR_S, CoarseMotion, scaled_size
+from curation.scorers.overlays.bars import inside_bars
 from curation.stored_records import parse_record
+from curation.video.probe import probe
+from curation.weights.compat import ensure_torchvision
+from curation.weights.packaged import EFFICIENTNET_LITE0, WeightsUnavailable, read_state
+from curation.weights.unfilled import Unfilled
 from model._device import available_memory, default_device
 from model.data.loader import load_batches
 from model.data.sample import TrainingSample
 from model.data.selection import select
 from model.data.shards import SampleError
 from model.data.table import SampleTable
-from model.evaluation._video_flaws import find_flaws, flawed_fractions, motion_distance
-from model.evaluation.distance import set_distance
-from model.evaluation.errors import EvaluationError
+from model.errors import EvaluationError
+from model.evaluation.fvd import frechet_distance, gather
+from model.evaluation.i3d import load_i3d
 from model.evaluation.likeness import psnr
 from model.evaluation.videos import find_videos, first_frames
 from model.families.svd.sampling import sample_like
@@ -290,3 +299,131 @@ def _timed(config: TrainConfig) -> Iterator[tuple[StageConfig, float, int]]:
             yield stage, seconds, memory_of(config, stage, trainer.model, 1).total
             batches.close()
             previous = following
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What curation is meant to change in a model's videos, measured by the scorers that curated its clips.
+
+_STATIC_MOTION = 0.1  # about twice `motion.coarse` of the paper's example of a static clip
+
+
+@dataclass(frozen=True)
+class Flaws:
+    """Of one video."""
+
+    motion: float
+    """As version 1 of the score `motion.coarse`, which is the paper's and underrates fast motion."""
+    cuts: bool
+    bars: bool
+
+
+def find_flaws(path: Path, fps: float) -> Flaws:
+    """Of a video file with at least two frames."""
+    frames = first_frames(find_videos([str(path)])[0], None).pixels
+    luma = np.stack([cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames])
+    return Flaws(
+        motion=_motion(luma, fps),
+        cuts=_has_cut(path),
+        bars=inside_bars(luma).area < luma[0].size,
+    )
+
+
+def flawed_fractions(videos: Sequence[Flaws]) -> dict[str, float]:
+    """The fractions of videos that are static, that hold a cut and that have bars."""
+    return {
+        "static": float(np.mean([video.motion < _STATIC_MOTION for video in videos])),
+        "cuts": float(np.mean([video.cuts for video in videos])),
+        "bars": float(np.mean([video.bars for video in videos])),
+    }
+
+
+def motion_distance(first: Sequence[Flaws], second: Sequence[Flaws]) -> float:
+    """Earth mover's distance between the motion of two sets of videos: 1 if one set moves twice as much.
+
+    On a log scale, so that a few fast videos do not outweigh the rest. The offset keeps static videos close together.
+    """
+    scales = [np.log2([video.motion + _STATIC_MOTION for video in videos]) for videos in (first, second)]
+    return float(wasserstein_distance(*scales))
+
+
+def _has_cut(path: Path) -> bool:
+    """A transition over all frames does not count: with no shot beside it, the detector cannot tell it from motion."""
+    info = probe(path)
+    return any(cut.end_frame - cut.start_frame < info.frames for cut in LearnedDetector().detect(info))
+
+
+def _motion(luma: np.ndarray, fps: float) -> float:
+    """Flow at 2 fps, or from the first frame to the last in a shorter video. Tiny frames are enlarged for it."""
+    step = int(np.clip(round(PAIR_S * fps), 1, len(luma) - 1))
+    numbers = np.arange(0, len(luma), step)
+    frames = luma[numbers]
+    if min(frames.shape[1:]) < FLOW_SHORT_SIDE_PX:
+        size = scaled_size(frames.shape[1], frames.shape[2], FLOW_SHORT_SIDE_PX)
+        frames = np.stack([cv2.resize(frame, size, interpolation=cv2.INTER_CUBIC) for frame in frames])
+    return CoarseMotion().measure(frames, numbers / fps)["score"]
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# How far a set of sampled videos is from a set of real ones, by whatever network is at hand.
+#
+# FVD needs ten frames and I3D's weights. Else the last frames are compared, by what EfficientNet-Lite0 sees in them,
+# whose weights come with a package: a Fréchet distance too, but of pictures, blind to motion.
+
+FVD, FRAMES = "fvd", "frame_distance"
+_I3D_FRAMES = 10
+_SIDE_PX = 224
+
+
+def set_distance(real: Sequence[np.ndarray], sampled: Sequence[np.ndarray]) -> tuple[str, float]:
+    """The distance of two sets of videos (T, H, W, 3) uint8, and which one it is: FVD or FRAMES; "" where neither
+    network is installed, or a set has fewer than two videos."""
+    if min(len(real), len(sampled)) < 2:
+        return "", 0.0
+    if min(len(video) for video in [*real, *sampled]) >= _I3D_FRAMES:
+        try:
+            network = load_i3d(str(default_device()))
+        except EvaluationError:
+            pass
+        else:
+            return FVD, frechet_distance(gather(real, network), gather(sampled, network))
+    return _frame_distance(real, sampled)
+
+
+def _frame_distance(real: Sequence[np.ndarray], sampled: Sequence[np.ndarray]) -> tuple[str, float]:
+    try:
+        classifier = _classifier()
+    except WeightsUnavailable:
+        return "", 0.0
+
+    def features(videos: Sequence[np.ndarray]) -> np.ndarray:
+        pictures = np.stack(
+            [cv2.resize(video[-1], (_SIDE_PX, _SIDE_PX), interpolation=cv2.INTER_AREA) for video in videos]
+        )
+        with torch.inference_mode():
+            seen = classifier((torch.from_numpy(pictures).permute(0, 3, 1, 2).float() - 127) / 128).softmax(1)
+        return np.sqrt(seen.numpy())  # so that their distance is Hellinger's
+
+    (mean, apart), (other_mean, other_apart) = (_centred(features(videos)) for videos in (real, sampled))
+    # Fewer pictures than classes: the trace of the covariances' root is the sum of these few singular values.
+    both = np.linalg.svd(apart @ other_apart.T, compute_uv=False).sum()
+    found = ((mean - other_mean) ** 2).sum() + (apart**2).sum() + (other_apart**2).sum() - 2 * both
+    return FRAMES, max(float(found), 0.0)
+
+
+def _centred(features: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Their mean, and what is left, of which the covariance is the product with itself."""
+    features = features.astype(np.float64)
+    return features.mean(0), (features - features.mean(0)) / np.sqrt(len(features) - 1)
+
+
+@cache
+def _classifier() -> Any:
+    """timm's EfficientNet-Lite0. The parameters in the packaged file have other names, but the same order."""
+    state = read_state(EFFICIENTNET_LITE0.path())
+    ensure_torchvision()
+    import timm
+
+    with Unfilled():
+        network = timm.create_model("efficientnet_lite0", pretrained=False, bn_eps=1e-3)
+    network.load_state_dict(dict(zip(network.state_dict(), state.values(), strict=True)))
+    return network.eval()

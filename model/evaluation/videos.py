@@ -18,7 +18,7 @@ from curation.plural import agreeing, plural
 from curation.video.color import shown_frames, to_rgb
 from model.data.decode import Frames, turned
 from model.data.shards import find_shards, open_shard, read_member
-from model.evaluation.errors import EvaluationError
+from model.errors import EvaluationError
 
 _PNG, _FIRST_PNG = re.compile(r"\d{4,}\.png"), re.compile(r"0{4,}\.png")
 SUFFIXES = (".mp4", ".gif", ".webm", ".mkv", ".mov", ".avi", ".m4v")

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor, nn
 
-from .unet_config import UNetConfig
+from model.network.unet_config import UNetConfig
 
 
 @dataclass(frozen=True)

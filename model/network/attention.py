@@ -21,8 +21,8 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
-from .embedding import EmbeddingMLP, sinusoid
-from .resnet import GROUPS, TimeMixer, channels_last
+from model.network.embedding import EmbeddingMLP, sinusoid
+from model.network.resnet import GROUPS, TimeMixer, channels_last
 
 # CUDA kernels put (batch, heads) into grid dimensions that end at 65,535; temporal attention has B*H*W*heads sequences.
 MAX_SEQUENCES = 32_768

@@ -16,10 +16,10 @@ import torch
 from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
-from .attention import VideoTransformer
-from .embedding import EmbeddingMLP, sinusoid
-from .resnet import Downsample, Upsample, VideoResBlock, channels_last, silu
-from .unet_config import ATTENTION_DOWN, ATTENTION_UP, UNetConfig
+from model.network.attention import VideoTransformer
+from model.network.embedding import EmbeddingMLP, sinusoid
+from model.network.resnet import Downsample, Upsample, VideoResBlock, channels_last, silu
+from model.network.unet_config import ATTENTION_DOWN, ATTENTION_UP, UNetConfig
 
 _MOST_SHAPES = 64  # that a compiled block sees: more than all aspect-ratio buckets, as clips and as images
 

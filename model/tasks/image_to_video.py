@@ -9,8 +9,7 @@ import torch
 from torch import Tensor
 
 from model._device import to_device
-from model.conditioning.conditioning import Conditioning
-from model.conditioning.vector import Scalars, vector_ids
+from model.conditioning.conditioning import Conditioning, Scalars, vector_ids
 from model.tasks.sampling import (
     Progress,
     SamplingOptions,

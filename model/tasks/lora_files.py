@@ -24,7 +24,7 @@ from torch import Tensor
 
 from curation.weights.unfilled import Unfilled
 from model.errors import CheckpointError
-from model.network.key_layouts import sgm_keys
+from model.network.checkpoints import sgm_keys
 from model.network.unet import VideoUNet
 from model.network.unet_config import UNetConfig
 from model.network.weight_files import read_metadata, read_weights, write_weights

@@ -26,10 +26,9 @@ from safetensors import SafetensorError
 
 from model._autoencoder import Autoencoder
 from model.conditioning.haar import HaarAutoencoder
-from model.conditioning.image import ImageEncoder, OpenClipImageEncoder, TransformersImageEncoder
+from model.conditioning.image import CLIP_MEAN, CLIP_STD, ImageEncoder, OpenClipImageEncoder, TransformersImageEncoder
 from model.conditioning.latents import KLAutoencoder
 from model.conditioning.open_clip_weights import CONFIG_FILE, load_tower, save_tower
-from model.conditioning.resize import CLIP_MEAN, CLIP_STD
 from model.conditioning.text import OpenClipTextEncoder, TextEncoder, TransformersTextEncoder, WordsTextEncoder
 from model.diffusion.preconditioning import LearnedInputScale
 from model.errors import CheckpointError, ModelDirectoryError
@@ -37,8 +36,7 @@ from model.network.checkpoints import load_unet, save_unet
 from model.network.unet_config import UNetConfig
 from model.network.weight_files import compare_keys, fit, listing, read_weights, write_weights
 from model.permissions import follow_umask
-from model.tasks._published import how_to_download
-from model.tasks.description import FILE, ModelDescription, published_image_to_video
+from model.tasks.description import FILE, ModelDescription, how_to_download, published_image_to_video
 from model.tasks.interpolation_mask import MaskEmbedding
 from model.tasks.parts import ModelParts
 

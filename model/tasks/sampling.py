@@ -13,8 +13,7 @@ from curation.plural import plural
 from model.conditioning.conditioning import Conditioning
 from model.diffusion.guidance import Guider, LinearPredictionGuider, guide, per_video_scales
 from model.diffusion.preconditioning import DenoiseFunction, Denoiser
-from model.diffusion.samplers import SAMPLERS, Churn
-from model.diffusion.sigmas import RHO, SIGMA_MAX, SIGMA_MIN, karras_sigmas
+from model.diffusion.samplers import RHO, SAMPLERS, SIGMA_MAX, SIGMA_MIN, Churn, karras_sigmas
 from model.errors import SamplingError
 
 Progress = Callable[[int, int, Tensor], None]

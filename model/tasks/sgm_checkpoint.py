@@ -36,8 +36,7 @@ from model.conditioning.sgm_names import (
     transformers_vision_state,
 )
 from model.errors import CheckpointError, ModelDirectoryError
-from model.network.checkpoints import unet_from_sgm
-from model.network.key_layouts import SGM_PREFIX, sgm_keys
+from model.network.checkpoints import SGM_PREFIX, sgm_keys, unet_from_sgm
 from model.network.unet_config import UNetConfig
 from model.network.weight_files import compare_keys, fit, read_metadata, read_weights, write_weights
 from model.tasks.description import ModelDescription, published_image_to_video

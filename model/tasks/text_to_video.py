@@ -11,9 +11,8 @@ import torch
 from torch import Tensor
 
 from model._device import to_device
-from model.conditioning.conditioning import Conditioning
+from model.conditioning.conditioning import Conditioning, Scalars, vector_ids
 from model.conditioning.text import context_length_of, warn_of_cut_prompts
-from model.conditioning.vector import Scalars, vector_ids
 from model.tasks.sampling import (
     Progress,
     SamplingOptions,

@@ -12,9 +12,8 @@ from model.training._groups import Ranks
 from model.training._output import output_folder
 from model.training.family import Family
 from model.training.run_file.config import StageConfig, TrainConfig
-from model.training.stage_data.caption_cache import CaptionCache, ClipText
+from model.training.stage_data.caption_cache import CaptionCache, ClipText, most_texts, stage_texts
 from model.training.stage_data.samples import StageData
-from model.training.stage_data.texts import most_texts, stage_texts
 from model.training.step.encoding import dtype_of
 from model.training.validation import clips_to_sample, own_prompts
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import sys
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -18,17 +19,15 @@ from model.training.checkpoints.manifest import (
 )
 from model.training.checkpoints.results import origin_settings
 from model.training.family import as_family
-from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, compute_of, data_of
+from model.training.run_file.config import DataConfig, LoraConfig, StageConfig, TrainConfig, compute_of, data_of
 from model.training.run_file.config_file import ConfigError
 from model.training.stage import run_settings
 from model.training.stage_data.latents_check import check_autoencoder
 from model.training.stage_data.run_data import RunData
 from model.training.stage_data.samples import ACCURATE_COLORS, RESAMPLES, StageData, stage_data, unused_data
 from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, held_out_shards
-from model.training.step.costs import MemoryEstimate
-from model.training.step.hardware import Hardware
-from model.training.step.layout import Layout, choose_layout
-from model.training.step.ways_to_fit import ways_to_fit
+from model.training.step.costs import MemoryEstimate, StageCosts
+from model.training.step.layout import Hardware, Layout, choose_layout
 from model.training.validation import clips_to_sample
 
 
@@ -119,3 +118,48 @@ def memory_of(config: TrainConfig, stage: StageConfig, model: Any, ranks: int) -
 def too_large(stage: StageConfig, estimate: MemoryEstimate, free: int) -> str:
     """Say that a stage does not fit."""
     return f"stage {stage.name} cannot fit: about {estimate} per rank, but {free / 2**30:.1f} GiB are available."
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What to change when a stage does not fit its device. Each change is estimated, so only those that help are named.
+
+_COMPUTE_CHANGES: dict[str, dict[str, Any]] = {
+    "compute.checkpointing: full": {"checkpointing": "full", "checkpointed_blocks": None},
+    "compute.micro_batch: 1": {"micro_batch": 1},
+    "compute.precision: bf16": {"precision": "bf16"},
+    "compute.frozen_precision: bf16": {"frozen_precision": "bf16"},
+    "compute.replicate: 1": {"replicate": 1},
+    "compute.fp8_base: true": {"fp8_base": True},
+    "a higher compute.cached_captions": {"cached_captions": sys.maxsize},
+}
+_MORE_RANKS = 8  # times as many
+_WORTH_NAMING = 0.05  # of the estimate
+
+
+def ways_to_fit(layout: Layout, costs_of: Callable[[StageConfig], StageCosts], size_multiple: int) -> str:
+    """Return a sentence with the changes that make a stage fit, or else with those that bring it nearer."""
+    costs, hardware, compute = layout.planner.workload, layout.planner.hardware, layout.compute
+    estimates = {}
+    for words, changes in _COMPUTE_CHANGES.items():
+        estimates[words] = costs.memory(replace(compute, **changes), hardware.ranks).total
+    sharded = replace(compute, replicate=1, reshard_after_forward=True)
+    estimates["more ranks"] = costs.memory(sharded, _MORE_RANKS * hardware.ranks).total
+    for words, stage in _smaller_stages(costs.stage, size_multiple).items():
+        estimates[words] = costs_of(stage).memory(compute, hardware.ranks).total
+    if enough := [words for words, total in estimates.items() if total <= hardware.memory]:
+        return f"Try {' or '.join(enough)}"
+    if helpful := [words for words, total in estimates.items() if total < (1 - _WORTH_NAMING) * layout.memory.total]:
+        return f"No one change is enough, but each of these helps: {', '.join(helpful)}"
+    return "No setting helps: this model needs a device with more memory"
+
+
+def _smaller_stages(stage: StageConfig, multiple: int) -> dict[str, StageConfig]:
+    height, width = (max(1, side // 2 // multiple) * multiple for side in (stage.height, stage.width))
+    stages = {}
+    if height * width < stage.height * stage.width:
+        stages["a smaller size"] = replace(stage, height=height, width=width)
+    if stage.frames > 2:
+        stages["fewer frames"] = replace(stage, frames=stage.frames // 2 + 1, frame_buckets=())
+    if stage.lora is None:
+        stages["a LoRA"] = replace(stage, lora=LoraConfig())
+    return stages

@@ -22,7 +22,7 @@ from safetensors.torch import load_file, save_file
 from torch import Tensor, nn
 
 from model.data.buckets import Bucket
-from model.data.randomness import Streams
+from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.training.run_file.config import ComputeConfig, Expert, LoraConfig, StageConfig, Task, TrainConfig
 from model.training.run_file.config_file import ConfigError

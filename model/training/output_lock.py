@@ -15,12 +15,11 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeVar
 
 from curation.dataset import attempts
-from curation.dataset.lease import Held
-from curation.dataset.owner import owned
+from curation.dataset.owner import Held, owned
 from curation.dataset.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import is_passing, retry
-from model.training._first_rank import on_first_rank
+from model.training._groups import on_first_rank
 from model.training.run_file.config_file import ConfigError
 
 RUN_ID = "CLIPMILL_RUN_ID"

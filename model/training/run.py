@@ -16,8 +16,7 @@ import torch
 import torch.distributed as dist
 
 from curation.dataset.storage import Storage
-from curation.runs.captions import caption_files_of
-from curation.runs.files import DATASETS
+from curation.runs.files import DATASETS, caption_files_of
 from curation.stored_records import parse_record
 from model._device import available_memory
 from model.data.faults import is_passing
@@ -34,15 +33,13 @@ from model.training._checks import (
 )
 from model.training._checks import memory_of as memory_of
 from model.training._checks import stage_folder as stage_folder
-from model.training._first_rank import on_first_rank
-from model.training._groups import Ranks
+from model.training._groups import Ranks, on_first_rank
 from model.training._output import Folder, is_there, output_folder, read_file, remove_files, write_file
 from model.training.checkpoints.results import LORA, MODEL, UNFINISHED, is_finished, keep_model, load_result
 from model.training.export import SavedSteps, export_stage
 from model.training.family import Family, family_class, starting_point
 from model.training.launch.attempt import Attempt, launch_id
-from model.training.launch.compiler_faults import why_not_compile
-from model.training.launch.failures import ValidationFailed
+from model.training.launch.failures import ValidationFailed, why_not_compile
 from model.training.launch.history import Position
 from model.training.launch.lockstep import ClipsRemoved
 from model.training.launch.ranks import process_group
@@ -59,8 +56,7 @@ from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.stage_data.stage_shards import forget_clips
-from model.training.step.hardware import Hardware
-from model.training.step.layout import Footprint, Layout
+from model.training.step.layout import Footprint, Hardware, Layout
 from model.training.validation import Validation, clips_to_sample
 
 log = logging.getLogger("clipmill.train")

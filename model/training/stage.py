@@ -20,8 +20,7 @@ from model.data.loader import load_batches
 from model.data.order import micro_batches
 from model.data.sample import TrainingSample
 from model.training._adapters import add_adapters, shrink_frozen
-from model.training._first_rank import on_first_rank
-from model.training._groups import Ranks
+from model.training._groups import Ranks, on_first_rank
 from model.training._output import Folder
 from model.training.checkpoints.checkpoint import Checkpointer
 from model.training.checkpoints.manifest import TIMED, CheckpointProblem, Manifest, compare_settings, losses_by_step
@@ -30,26 +29,30 @@ from model.training.checkpoints.results import origin_settings
 from model.training.checkpoints.schedule import SaveSchedule
 from model.training.family import as_family
 from model.training.launch.attempt import Attempt
-from model.training.launch.compiler_faults import naming_compiler_failures
-from model.training.launch.failures import Interrupted, NonFiniteLoss, TooManyBadUpdates, ValidationFailed, is_permanent
+from model.training.launch.failures import (
+    Interrupted,
+    NonFiniteLoss,
+    TooManyBadUpdates,
+    ValidationFailed,
+    is_permanent,
+    naming_compiler_failures,
+)
 from model.training.launch.lockstep import ClipsRemoved, Lockstep, StepAbandoned, StepResult
 from model.training.reports.feeding import DataWait
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import SigmaBuckets, peak_memory, peak_tflops
-from model.training.reports.stage_log import StageLog, stage_log
-from model.training.reports.trace import traced
+from model.training.reports.stage_log import StageLog, stage_log, traced
 from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.run_file.config_file import from_anywhere
 from model.training.stage_data.feed import Feed
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
-from model.training.step.adamw import ExactAdamW, ShardedAdamW
 from model.training.step.bad_updates import BadUpdates, name_suspects, suspect_samples, write_suspects
 from model.training.step.ema import Ema
 from model.training.step.exchange import Exchange
 from model.training.step.gradients import Gradients
 from model.training.step.layout import Layout
-from model.training.step.muon import Muon
+from model.training.step.optimizers import ExactAdamW, Muon, ShardedAdamW
 from model.training.step.passes import Passes
 from model.training.step.sharding import device_mesh, parallelize, reshards
 

@@ -7,13 +7,13 @@ from pipelines.choices import front as choices
 from pipelines.choices.corrections import update_decisions
 from pipelines.errors import Refused
 from pipelines.job import closing
+from pipelines.job.closing import write_timed_shards
 from pipelines.job.curate import Steps, run_job
 from pipelines.job.output import job_locked
 from pipelines.job.score import run_scoring, take_saved_rules
 from pipelines.job.second_pass import score_deferred, score_new_columns
 from pipelines.job.short_shots import add_short_shots, sum_up_short_shots
 from pipelines.job.steps import Show, Step
-from pipelines.job.timed_shards import write_timed_shards
 from pipelines.search import front as search
 from pipelines.search.concept import stored_spec
 from pipelines.spec import Spec

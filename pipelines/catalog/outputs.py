@@ -12,8 +12,7 @@ from contextlib import ExitStack, suppress
 from typing import Any, TypeVar
 
 from curation.dataset.attempts import OWNER, TASKS, Revoked, claimed, revoke_runs
-from curation.dataset.lease import Held
-from curation.dataset.owner import owned, tidying
+from curation.dataset.owner import Held, owned, tidying
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
 from pipelines.catalog.dataset import Dataset, DatasetError

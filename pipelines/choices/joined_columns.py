@@ -27,7 +27,7 @@ from pipelines.catalog.tables.change import Change, Complete, FileContents, unch
 from pipelines.catalog.tables.spill import enough_room, insert, number, of_sources, spilling
 from pipelines.choices.clip_changes import changing, follow_held
 from pipelines.store.commit import compact
-from pipelines.store.dependent_scores import differing, score_inputs, without_outdated
+from pipelines.store.dependents import differing, score_inputs, without_outdated
 
 JOINED_HERE = "edits/joined.json"
 _ROWS_AT_ONCE = 16_384

@@ -15,7 +15,7 @@ from curation.decisions.reasons import Bound, choices, crop_limit, reasons, why
 from curation.decisions.trims import delivered_s
 from curation.fetch.member import file_name
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
-from curation.scorers.transcript.words import clip_transcript
+from curation.scorers.transcript.writing import clip_transcript
 from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision

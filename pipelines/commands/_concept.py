@@ -15,10 +15,10 @@ from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.words.formatting import count
-from pipelines.commands._part_progress import in_parts, on_address
+from pipelines.commands._on_cluster import in_parts, on_address
 from pipelines.commands.curate import running
 from pipelines.commands.decide import as_table, plainly
-from pipelines.job.status.failed_scores import failed_scores
+from pipelines.job.status.summary import failed_scores
 from pipelines.search import concept, examples
 
 _EXAMPLE = {"type": LocalPath(), "multiple": True, "metavar": "CLIP_ID|IMAGE"}

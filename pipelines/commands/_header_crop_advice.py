@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.header_crops import encoded_pixels
 from pipelines.export.shards.video_format import has_header_crops
-from pipelines.report.cpu_time import read_cpu_time
+from pipelines.report.costs import read_cpu_time
 from pipelines.selection.clips import open_clips
 from pipelines.spec import Spec
 from pipelines.store.commit import TIMINGS

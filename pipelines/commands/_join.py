@@ -18,7 +18,7 @@ from curation.dataset.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.words.formatting import count, counted
 from pipelines.changes.join import join
-from pipelines.commands._part_progress import in_parts, on_address
+from pipelines.commands._on_cluster import in_parts, on_address
 from pipelines.commands.decide import plainly
 
 _BATCH_ROWS, _BUFFER_BYTES = 8192, 8 << 20

@@ -11,7 +11,7 @@ from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.words.formatting import some_of
 from pipelines.choices.review.marks import find_marks, settle_mark
 from pipelines.choices.video_choices import repairs_words
-from pipelines.commands._part_progress import in_parts, on_address
+from pipelines.commands._on_cluster import in_parts, on_address
 from pipelines.commands.decide import plainly
 
 

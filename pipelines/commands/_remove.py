@@ -13,7 +13,7 @@ from pipelines.catalog.words.formatting import clip_count, clock, count, size
 from pipelines.changes.removal.plan import Deletion, Trace
 from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos
-from pipelines.commands._part_progress import in_parts, on_address
+from pipelines.commands._on_cluster import in_parts, on_address
 from pipelines.commands.decide import plainly
 
 _LISTED = 20

@@ -11,7 +11,7 @@ from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.tables.unfinished import check_finished
 from pipelines.catalog.words.formatting import clip_count, count, counted, some_of
-from pipelines.commands._part_progress import in_parts, on_address
+from pipelines.commands._on_cluster import in_parts, on_address
 from pipelines.commands.curate import refuse
 from pipelines.commands.decide import plainly
 from pipelines.errors import Refused

@@ -10,11 +10,11 @@ from typing import Any
 
 import click
 
+from curation.clips.check import failure_of
 from curation.clips.clip import MODES, ClipFailure, EncodedClip, Mode
 from curation.clips.cut import cut_clips
 from curation.clips.mark import MARK, has_mark
 from curation.clips.plan import Plan, plan
-from curation.clips.validate import failure_of
 from curation.cuts import detector
 from curation.cuts.cut import CutDetector
 from curation.dataset.quantities import seconds
@@ -25,9 +25,8 @@ from curation.source import MOTION_FPS, damage_in
 from curation.video.combing import CombWatch
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
-from curation.video.not_flat import refuse_projection
+from curation.video.not_flat import refuse_projection, refuse_stereo
 from curation.video.probe import probe
-from curation.video.stereo import refuse_stereo
 from pipelines.commands.detector_options import detector_options
 from pipelines.commands.film_bar import FilmBar
 

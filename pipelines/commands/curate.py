@@ -22,8 +22,7 @@ from curation.fetch.location import local_uri
 from curation.weights.implementations import PROFILES
 from pipelines.commands.main import again
 from pipelines.spec import Spec, SpecError, parse_spec, read_yaml, read_yaml_text
-from pipelines.spec.adding import adding_to
-from pipelines.spec.changes import apply
+from pipelines.spec.changes import adding_to, apply
 from pipelines.spec.presets import with_own_preset, with_preset
 
 if TYPE_CHECKING:
@@ -199,12 +198,18 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     from pipelines.catalog.queries.preset_preview import clean_preview
     from pipelines.commands._header_crop_advice import header_crop_lines
     from pipelines.errors import Refused
-    from pipelines.job.status.caption_summary import flawed_caption_lines
-    from pipelines.job.status.failed_scores import failed_everywhere, failed_scores, failed_table
-    from pipelines.job.status.losses import already_cut_lines, dropped_lines, lost_footage_lines, no_clip_lines
     from pipelines.job.status.progress import retry_advice, source_totals, summary, total_failure
-    from pipelines.report.cpu_time import read_cpu_time
-    from pipelines.report.disk_use import disk_use
+    from pipelines.job.status.summary import (
+        already_cut_lines,
+        dropped_lines,
+        failed_everywhere,
+        failed_scores,
+        failed_table,
+        flawed_caption_lines,
+        lost_footage_lines,
+        no_clip_lines,
+    )
+    from pipelines.report.costs import disk_use, read_cpu_time
 
     work = work or (partial(curate, add=True) if add else curate)
     log_if_asked()

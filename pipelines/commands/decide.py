@@ -24,7 +24,7 @@ from curation.decisions.rules import EXTENDS, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import BALANCE, SPLIT
 from curation.decisions.trims import recorded_yield_s
 from curation.fetch.path_option import LocalPath
-from pipelines.ablation.subsets import ablate
+from pipelines.ablation.draws import ablate
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.decisions.files import (
@@ -46,7 +46,7 @@ from pipelines.catalog.words.formatting import size as file_size
 from pipelines.catalog.words.reasons import reason_words
 from pipelines.commands import _sampling, _versions, trainer_folder
 from pipelines.commands._export_help import ExportCommand, only_for_shards
-from pipelines.commands._part_progress import in_parts, on_address
+from pipelines.commands._on_cluster import in_parts, on_address
 from pipelines.commands.film_bar import FilmBar
 from pipelines.export.shards.layout import LAYOUTS
 from pipelines.export.shards.video_format import CODECS, QUALITIES

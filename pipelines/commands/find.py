@@ -12,7 +12,7 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.words.formatting import clock
 from pipelines.choices.clip_changes import changing
-from pipelines.choices.sets import save_set
+from pipelines.choices.writes import save_set
 from pipelines.commands.decide import as_table, plainly
 from pipelines.search.find import Question, finder_of, is_clip_id, told
 from pipelines.selection.clips import open_clips

@@ -93,8 +93,7 @@ def again() -> str:
 
 def _prepare_job(ctx: click.Context) -> None:
     """Shorten the start of `curate`, which is most of a job of one short video."""
-    from workers.child import started_ahead
-    from workers.garbage import collect_rarely
+    from workers.child import collect_rarely, started_ahead
 
     collect_rarely()
     options = {argument.partition("=")[0] for argument in sys.argv}

@@ -10,7 +10,7 @@ from curation.advice import Remedy, split_advice
 from curation.dataset.column_reader import SchemaError
 from curation.decisions import balance as _balance
 from curation.decisions import split as _split
-from curation.decisions.balance_groups import balance_groups
+from curation.decisions.balance import balance_groups
 from curation.decisions.columns import is_joined
 from curation.decisions.decide import judge
 from curation.decisions.reasons import clips_with, crop_limit
@@ -18,10 +18,9 @@ from curation.decisions.rules import Rule, RulesError, parse_rule, parse_validat
 from curation.decisions.sampling_rules import BALANCE, SPLIT, Balance
 from curation.decisions.trims import delivered_s
 from pipelines.catalog.dataset import DatasetError
-from pipelines.dashboard._offers import offer
 from pipelines.dashboard._page_work import Abandoned, query
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.page import dressed, html, part
+from pipelines.dashboard.page import dressed, html, offer, part
 from pipelines.dashboard.save_dialog import SaveDialog, save_decision
 from pipelines.dashboard.view import View, view_of
 from pipelines.report import figures

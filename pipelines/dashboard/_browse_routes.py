@@ -1,15 +1,17 @@
 """The Browse page and its requests. It is plain HTML and JSON: a NiceGUI page takes most of a second to start."""
 
+import asyncio
 import hashlib
 import io
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, TypeVar
 from urllib.parse import urlencode
 
 import numpy as np
 from fastapi import APIRouter, HTTPException, Query, Request
+from fastapi.concurrency import run_in_threadpool
 from fastapi.datastructures import QueryParams
 from fastapi.responses import HTMLResponse, JSONResponse, RedirectResponse
 from pydantic import Base64Bytes, BaseModel, Field
@@ -23,20 +25,16 @@ from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import verdict_words
 from pipelines.choices.review.queue import SCREEN
-from pipelines.dashboard import _concepts, _review, _scoring, _sources
+from pipelines.dashboard import _browser, _concepts, _review, _scoring
 from pipelines.dashboard._browse_edits import Edit, make_edit
 from pipelines.dashboard._browser import PAGE, Browser, Expired
-from pipelines.dashboard._corrections import footage_of
-from pipelines.dashboard._filmstrip import MOST_IMAGES, filmstrip
-from pipelines.dashboard._job_notice import job_words, read_job
-from pipelines.dashboard._long_requests import LongRequests
-from pipelines.dashboard._opened import opened_dataset
-from pipelines.dashboard._outdated import outdated_notice
+from pipelines.dashboard._corrections import MOST_IMAGES, filmstrip, footage_of
+from pipelines.dashboard._job_notice import job_words, outdated_notice, read_job
 from pipelines.dashboard.datasets import OpenDataset, despite_compaction
 from pipelines.dashboard.navigation import navigation
 from pipelines.dashboard.page import head
 from pipelines.dashboard.proxy import is_own_origin
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.registry import Registry, opened_dataset
 from pipelines.dashboard.save_dialog import replaced
 from pipelines.dashboard.static_files import static_link
 from pipelines.dashboard.view import read_view, search_in_browse
@@ -155,7 +153,7 @@ def browse_routes(
     @router.get("/browse/sources")
     def sources(name: str, q: str = "") -> list[str]:
         with opened(name) as data:
-            return _sources.suggested_uris(data.parts, q)
+            return _browser.suggested_uris(data.parts, q)
 
     @router.get("/browse/footage")
     def footage(request: Request, name: str, clip: str) -> JSONResponse:
@@ -311,3 +309,43 @@ def _save(browser: Browser, asked: _Save) -> dict[str, str]:
     found, ids = Found(places, likeness), listing.clip_ids(browser.scores, result.places)
     record = browser.data.save_found(found, asked.name, ids, browser.view.rules)
     return {"message": f"saved {asked.name}: {formatting.clip_count(record['clips']['kept'])} kept"}
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Requests of the plain pages that can take long. A page can ask how far one has come, and ends it by leaving.
+
+_T = TypeVar("_T")
+_CLOSED_BY_CLIENT = 499  # as nginx logs it
+
+
+class LongRequests:
+    """The running requests that have the parameter `request_id`."""
+
+    def __init__(self) -> None:
+        self._progress: dict[str, dict[str, Any]] = {}
+
+    def progress(self, request_id: str) -> dict[str, Any]:
+        """Return `step`, `done` and `parts`, or nothing if no pass over the files is running."""
+        return self._progress.get(request_id, {})
+
+    async def answer(self, request: Request, work: Callable[[], _T]) -> _T:
+        """Do the work in a thread. Once the browser has hung up, it stops after the file that it is reading."""
+        request_id = request.query_params.get("request_id", "")
+        hang_up = asyncio.create_task(_hang_up(request))
+
+        def show(step: str, done: int, parts: int) -> None:
+            if hang_up.done():
+                raise HTTPException(_CLOSED_BY_CLIENT, "nobody waits for this answer")
+            if request_id and parts:
+                self._progress[request_id] = {"step": step, "done": done, "parts": parts}
+
+        try:
+            return await run_in_threadpool(showing(show)(work))
+        finally:
+            hang_up.cancel()
+            self._progress.pop(request_id, None)
+
+
+async def _hang_up(request: Request) -> None:
+    while (await request.receive())["type"] != "http.disconnect":
+        pass

@@ -6,42 +6,47 @@ large Parquet file costs a hundred columns.
 
 import uuid
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, replace
 from typing import Any, get_args
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from curation.advice import split_advice
 from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.dataset.schema import Score
+from curation.decisions.by_part import Scores
 from curation.decisions.clip_ids import known_places, with_ids
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import Column, suggested
 from curation.decisions.decide import outcome
+from curation.decisions.part_scores import PartScores
 from curation.decisions.reasons import KEPT_BY_HAND, Bound, choices, crop_limit, has_masks, overridden, reasons
 from curation.decisions.trims import delivered_s
 from curation.decisions.videos import clips_of_sources
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
-from curation.scorers.transcript.words import clip_transcript
+from curation.scorers.transcript.writing import clip_transcript
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.queries.clip_list import ClipList, places_of
+from pipelines.catalog.queries.clip_list import ClipList, SortKey, places_of
 from pipelines.catalog.queries.moves import Moves
 from pipelines.catalog.rows.journal import TAGS
 from pipelines.catalog.tables.media import KeyFrame
 from pipelines.catalog.words import display, formatting
 from pipelines.catalog.words.filters import dropping_filters
 from pipelines.catalog.words.reasons import filter_words, reasons_words, videos_without_clips
-from pipelines.catalog.words.timeline import short_shots, timeline
+from pipelines.catalog.words.timeline import Totals, short_shots, timeline
 from pipelines.choices.manual_edits import original
-from pipelines.dashboard import _sources
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import look
 from pipelines.dashboard.view import View
+from pipelines.report import figures
 from pipelines.search.find import Found, Question, read_columns
 from pipelines.selection import listing
-from pipelines.selection.by_verdict import verdicts
+from pipelines.selection.conditions import Text, texts_in
+from pipelines.selection.listing import verdicts
 
 PAGE = 48  # tiles
 _LISTINGS, _TILES = 16, 20_000  # kept in memory per dataset
@@ -87,7 +92,7 @@ class Browser:
     def _listed(self, query: listing.Query, ids: Sequence[str] = ()) -> listing.Answer:
         """Only here, where a person sees the result before editing it, does a part of a name select sources."""
         scores, by_column = self.scores, replace(query, source="", sort=_column_sort(query.sort))
-        within = clips_of_sources(scores, _sources.matching_ids(scores, query.source)) if query.source else None
+        within = clips_of_sources(scores, matching_ids(scores, query.source)) if query.source else None
         if ids:
             within = with_ids(scores, ids) if within is None else within & with_ids(scores, ids)
         result = listing.answer(scores, self.edits, self.bounds, by_column, self._search, within=within)
@@ -96,9 +101,9 @@ class Browser:
             notes = ["no clip reaches the cut-off; these are the closest"] if len(closest.clips) else []
             clips = ClipList.of(scores, closest.clips.page(0, PAGE))
             return replace(closest, clips=clips, notes=result.notes + notes, cutoff=result.cutoff)
-        order = query.sort or ("" if query.question else _sources.default_order(scores))
-        if order.removeprefix("-") == _sources.BY_NAME:
-            result.clips = ClipList(scores, result.clips.clips, _sources.name_keys(order.startswith("-")))
+        order = query.sort or ("" if query.question else default_order(scores))
+        if order.removeprefix("-") == BY_NAME:
+            result.clips = ClipList(scores, result.clips.clips, name_keys(order.startswith("-")))
         return result
 
     def _search(self, question: Question, least: float | None, within: ClipSet) -> Found:
@@ -219,7 +224,7 @@ class Browser:
             "listing": key,
             "total": len(result.clips),
             "all": self.scores.clips,
-            "order": _sources.default_order(self.scores),
+            "order": default_order(self.scores),
             "duration": formatting.clock(delivered_s(self.scores, result.clips.clips, crop_limit(self.bounds))),
             "notes": [fact for fact, _ in notes],
             "offer": next((remedy for _, remedy in notes if remedy), None),
@@ -258,17 +263,17 @@ class Browser:
 
     def timeline(self, name: str) -> dict[str, Any] | None:
         """All clips of a source with its cuts and lost footage; None if several sources match the name."""
-        source_id, *others = _sources.matching_ids(self.scores, name)
+        source_id, *others = matching_ids(self.scores, name)
         if others:
             return None
-        uri, duration_s, totals = _sources.source_facts(self.scores, source_id)
+        uri, duration_s, totals = source_facts(self.scores, source_id)
         places = clips_of_sources(self.scores, [source_id]).places().tolist()
         rows = sorted(self.rows(places, ["shot", "mode"]), key=lambda row: row["start_s"])
         drawn = timeline(rows, duration_s)
         short = {gap.start_s: gap for gap in short_shots(rows, drawn, totals)}
         return {
             "uri": uri,
-            "words": _sources.totals_words(drawn.duration_s, totals),
+            "words": totals_words(drawn.duration_s, totals),
             "duration": drawn.duration_s,
             "clips": self._judged(rows),
             "cuts": drawn.cuts_s,
@@ -279,7 +284,7 @@ class Browser:
 
 
 def _column_sort(sort: str) -> str:
-    return "" if sort.removeprefix("-") in (_sources.BY_NAME, _sources.AS_STORED) else sort
+    return "" if sort.removeprefix("-") in (BY_NAME, AS_STORED) else sort
 
 
 def _value_of(score: Score, row: dict[str, Any]) -> Any:
@@ -295,3 +300,73 @@ def _shown(value: Any) -> str:
     value = float(value) if isinstance(value, np.floating) else value
     whole = type(value) is int or (isinstance(value, float) and value.is_integer())
     return str(int(value)) if whole else formatting.score(value)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Source videos in Browse: finding them by a part of their name, their order by name, and their timelines.
+
+BY_NAME, AS_STORED = "source name", "as stored"
+"""Orders that are no column."""
+_SORTED_CLIPS = 100_000  # up to here the default is by name; beyond, a page's rows would lie all over the files
+_NAME = "lower(regexp_extract(split_part(source_uri, '::', 1), '[^/]*$'))"
+_TO_PADDED_NAME = (
+    (r"(?s)::.*", ""),  # the archive that a member is in
+    (r"(?s).*/", ""),
+    (r"(\d+)", "0" * 20 + r"\1"),
+    (r"0*(\d{20})", r"\1"),
+)
+_MATCHES = f"status = 'ok' AND contains(CASE WHEN contains($1, '/') THEN lower(source_uri) ELSE {_NAME} END, lower($1))"
+_LOSSES = ("lost_transition", "lost_short", "lost_keyframe", "lost_error")
+
+
+def suggested_uris(scores: Scores, part: str) -> list[str]:
+    sql = f"SELECT source_uri FROM sources WHERE {_MATCHES} ORDER BY {_NAME}, 1 LIMIT 20"
+    return [without_secrets(uri) for (uri,) in scores.con.execute(sql, [part]).fetchall()]
+
+
+def matching_ids(scores: Scores, text: str) -> list[str]:
+    """The source with this id, URI or file name; else all whose file name contains it, or with a `/`, whose URI does.
+
+    Raises:
+        DatasetError: there is none.
+    """
+    with suppress(DatasetError):
+        return [listing.source_id(scores, text)]
+    found = scores.con.execute(f"SELECT DISTINCT source_id FROM sources WHERE {_MATCHES}", [text]).fetchall()
+    if not found:
+        raise DatasetError(f"no video has {text!r} in its name")
+    return [source_id for (source_id,) in found]
+
+
+def default_order(scores: Scores) -> str:
+    return BY_NAME if scores.clips <= _SORTED_CLIPS else AS_STORED
+
+
+def name_keys(descending: bool) -> list[SortKey]:
+    """Return the order by the video's file name, with `2.mp4` before `10.mp4`. A video's clips keep their order."""
+    return [SortKey(_padded_names, None, descending), SortKey(texts_in, Text("source_uri"), descending)]
+
+
+def _padded_names(part: PartScores, _: None) -> pa.Array:
+    uris = pc.dictionary_encode(part.stored(["source_uri"])["source_uri"].combine_chunks())
+    names = pc.utf8_lower(uris.dictionary)
+    for pattern, replacement in _TO_PADDED_NAME:
+        names = pc.replace_substring_regex(names, pattern, replacement)
+    return names.take(uris.indices)
+
+
+def source_facts(scores: Scores, source_id: str) -> tuple[str, float, Totals]:
+    """A source's URI and duration, and what its row records of cuts and lost footage."""
+    columns = ("duration_s", "hard_cuts", "gradual_cuts", *(f"{each}_s" for each in _LOSSES))
+    sql = f"SELECT source_uri, {', '.join(f'coalesce({each}, 0)' for each in columns)} FROM sources WHERE source_id = ?"
+    uri, duration_s, *totals = scores.con.execute(f"{sql} ORDER BY status = 'ok' DESC", [source_id]).fetchall()[0]
+    return without_secrets(uri), duration_s, Totals(*totals)
+
+
+def totals_words(duration_s: float, totals: Totals) -> list[str]:
+    lost = {step: getattr(totals, f"{step}_s") for step in _LOSSES}
+    return [
+        formatting.clock(duration_s),
+        f"cuts: {totals.hard_cuts} hard, {totals.gradual_cuts} gradual",
+        *(f"{formatting.clock(s)} lost: {figures.WORDS[step].lower()}" for step, s in lost.items() if s),
+    ]

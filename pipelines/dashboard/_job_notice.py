@@ -1,13 +1,19 @@
-"""Says on every page that the dataset's job is not finished: its counts are then not the result."""
+"""The notices at the top of every page."""
 
 from contextlib import suppress
+from typing import Any
 
 from nicegui import ui
 
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.files import bounds_of, outdated
 from pipelines.catalog.words import formatting
-from pipelines.dashboard.page import background
+from pipelines.dashboard.datasets import OpenDataset
+from pipelines.dashboard.page import background, part
 from pipelines.job.status.live import LiveJob, read_live
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Says on every page that the dataset's job is not finished: its counts are then not the result.
 
 _LOOK_S = 3.0
 
@@ -51,3 +57,34 @@ class JobNotice:
         self._words.text = job_words(job) if job else "The job has finished since this page was loaded."
         self._progress.set_visibility(job is not None)
         self._result.set_visibility(job is None)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Says on every page that a saved decision is behind the dataset: its file and its shards then have other clips.
+
+
+def outdated_words(record: dict[str, Any], clips: int) -> str:
+    """Why a decision is behind a dataset that now has so many clips."""
+    then = record["clips"]
+    why = "The scores have changed since it was saved."
+    if then["candidates"] != clips:
+        before = formatting.clip_count(then["candidates"])
+        why = f"It was saved when the dataset had {before}; now it has {formatting.count(clips)}."
+    kept = formatting.clip_count(then["kept"])
+    return f"The decision {record['name']} is outdated. {why} Its exports get the {kept} that it kept then."
+
+
+def outdated_notice(data: OpenDataset, record: dict[str, Any] | None, link: str, *, is_judged: bool = False) -> str:
+    """Return the notice as HTML, or nothing.
+
+    Args:
+        is_judged: the page applies the decision to all clips anyway. Otherwise only a large dataset's number of clips
+            is compared, because changed scores show only in a pass over its files.
+    """
+    if record is None:
+        return ""
+    scores = data.parts
+    is_behind = record["clips"]["candidates"] != scores.clips
+    if not is_behind and (is_judged or scores.sample_stride is None):
+        is_behind = outdated(scores, bounds_of(scores, record), record)
+    return part("outdated", outdated_words(record, scores.clips), record["name"], link) if is_behind else ""

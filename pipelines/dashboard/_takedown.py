@@ -14,9 +14,8 @@ from pipelines.catalog.words.formatting import clip_count, clock
 from pipelines.changes.removal.plan import Deletion
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.dashboard._browse_routes import _check_may_change
-from pipelines.dashboard._opened import opened_dataset
 from pipelines.dashboard._task import Task
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.registry import Registry, opened_dataset
 
 _SOURCE_ID = r"^[0-9a-f]{8,64}$"  # the command also takes patterns, which could name every video
 

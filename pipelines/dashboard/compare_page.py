@@ -8,8 +8,8 @@ from urllib.parse import quote, urlencode
 from nicegui import ui
 
 from curation.decisions.clip_ids import places_of_ids
-from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.reasons import crop_limit, has_masks
+from curation.decisions.repairs import limit_of, masks_overlays
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.diff import UNSAVED, diff
 from pipelines.catalog.decisions.files import read_decision, write_unsaved
@@ -17,7 +17,7 @@ from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import shown_with_outline
 from pipelines.catalog.words.filters import reason_color
 from pipelines.catalog.words.reasons import menu_words, reasons_words
-from pipelines.dashboard._outdated import outdated_notice
+from pipelines.dashboard._job_notice import outdated_notice
 from pipelines.dashboard._page_work import Abandoned, query
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.page import html, notice, part

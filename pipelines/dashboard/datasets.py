@@ -30,7 +30,7 @@ from pipelines.catalog.queries.stamps import table_files
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.tables.tasks import Show, showing
 from pipelines.catalog.transaction import open_for_reading
-from pipelines.choices.sets import save_set
+from pipelines.choices.writes import save_set
 from pipelines.report.cards import sides_of
 from pipelines.report.page import sources_of
 from pipelines.search.find import Finder, Found, finder_of, told

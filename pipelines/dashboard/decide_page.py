@@ -27,15 +27,13 @@ from pipelines.catalog.words.filters import filters_of, overlaps
 from pipelines.catalog.words.reasons import filter_words
 from pipelines.dashboard import _overview
 from pipelines.dashboard._examples import Examples, edges_html
-from pipelines.dashboard._filter_cards import FilterCards, Fold
-from pipelines.dashboard._outdated import outdated_words
+from pipelines.dashboard._job_notice import outdated_words
 from pipelines.dashboard._page_work import Abandoned, query
-from pipelines.dashboard._switches import Switches
+from pipelines.dashboard._task import Cancelled, Export, exported_words
 from pipelines.dashboard.datasets import OpenDataset, WhatIf
-from pipelines.dashboard.export_dialog import Cancelled, Export, exported_words
 from pipelines.dashboard.page import background, figure, html, may_change, notify, part
 from pipelines.dashboard.save_dialog import ApplyDialog, SaveDialog, save_decision
-from pipelines.dashboard.score_card import ScoreCard
+from pipelines.dashboard.score_card import FilterCards, Fold, ScoreCard, Switches
 from pipelines.dashboard.view import View, read_view, view_of
 from pipelines.report import figures
 

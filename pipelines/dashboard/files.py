@@ -34,8 +34,7 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.tables.media import KeyFrame, clip_thumbnail
 from pipelines.catalog.words.display import Part, delivered_thumbnail, part_of
 from pipelines.catalog.words.spreadsheet import cells
-from pipelines.dashboard._delivered_media import DeliveredVideos
-from pipelines.dashboard._playable import Read, plain_codec
+from pipelines.dashboard._delivered_media import DeliveredVideos, Read, plain_codec
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.registry import Registry
 from pipelines.dashboard.static_files import static_file

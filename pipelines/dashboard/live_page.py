@@ -7,7 +7,7 @@ from typing import Any
 from nicegui import ui
 
 from curation.dataset.column_reader import SchemaError
-from curation.decisions.source_table import COSTS
+from curation.decisions.score_table import COSTS
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.datasets import OpenDataset

@@ -3,15 +3,15 @@
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, ParamSpec, TypeVar
+from urllib.parse import urlencode
 
 from nicegui import ui
 
-from curation.advice import split_advice
+from curation.advice import Remedy, split_advice
 from curation.dataset.schema import BY_HAND
 from curation.decisions.reasons import Bound, choices, crop_limit, has_masks, judged_score
 from pipelines.catalog.words import display, formatting
 from pipelines.catalog.words.reasons import reasons_words
-from pipelines.dashboard._offers import offer
 from pipelines.dashboard._page_work import add_progress_bar, in_thread
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.navigation import navigation
@@ -159,3 +159,25 @@ def dressed(
         told |= display.shown_with_outline(row, limit, exported=is_exported, masks=has_masks(bounds))
         found.append(row | told | {"query": query, "badge": shown})
     return found
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The link that a page shows in place of a message's command. It opens Browse, which asks before it starts a job.
+
+_TITLES: dict[Remedy | None, str] = {
+    "embed": "Compute embeddings",
+    "complete": "Add the missing scores",
+    "rescore": "Update the scores",
+    "unify": "Give all clips the newer version",
+    "recaption": "Replace the flawed captions",
+    "caption": "Caption the kept clips",
+    "transcribe": "Transcribe the kept clips",
+}
+
+
+def offer(remedy: Remedy | None, link: str, decision: str | None = None) -> dict[str, str] | None:
+    """Return the `title` and `href` for the dataset whose pages are at `link`; None if Browse has no such job."""
+    if remedy not in _TITLES:
+        return None
+    query = {"decision": decision, "offer": remedy} if decision else {"offer": remedy}
+    return {"title": _TITLES[remedy], "href": f"{link}/browse?{urlencode(query)}"}

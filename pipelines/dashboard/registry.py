@@ -3,11 +3,17 @@
 import os
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
+from fastapi import HTTPException
+
+from curation.dataset.column_reader import SchemaError
+from curation.decisions.rules import RulesError
 from curation.fetch.location import local_path
-from pipelines.catalog.dataset import Dataset
+from curation.url_secrets import without_secrets
+from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.part_cache import use_server_memory
 from pipelines.dashboard.datasets import OpenDataset
 
@@ -111,3 +117,21 @@ def _named(roots: Iterable[str]) -> dict[str, str]:
             name, k = f"{leaf}-{k}", k + 1
         found[name] = root
     return found
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The dataset that a request names, and its faults as HTTP errors.
+
+FAULTS = (DatasetError, RulesError, SchemaError, OSError)
+
+
+@contextmanager
+def opened_dataset(registry: Registry, name: str) -> Iterator[OpenDataset]:
+    """Yield it pinned, so that no other request changes its snapshot."""
+    data = registry.get(name)
+    if data is None:
+        raise HTTPException(404, f"there is no dataset called {name} here")
+    try:
+        yield data.pinned()
+    except FAULTS as error:
+        raise HTTPException(400, without_secrets(str(error))) from None

@@ -13,15 +13,18 @@ from nicegui import ui
 from curation.dataset import schema
 from curation.dataset.numbers import EXACT_FLOATS, is_large_integer
 from curation.decisions.by_part import Scores
-from curation.decisions.columns import OTHER, has_integers
-from curation.decisions.decide import as_compared
+from curation.decisions.columns import OTHER, WITHOUT_COLUMN, has_integers
+from curation.decisions.copies import was_compared
+from curation.decisions.decide import as_compared, can_mask
 from curation.decisions.matching import refused
 from curation.decisions.reasons import Bound
-from curation.decisions.rules import Rule, write_share
+from curation.decisions.repairs import OVERLAYS
+from curation.decisions.rules import Rule, Rules, parse_rule, write_share
+from curation.decisions.sampling_rules import COPIES
 from pipelines.catalog.words import formatting
-from pipelines.catalog.words.filters import Filter
+from pipelines.catalog.words.filters import Filter, dropping_filters
 from pipelines.catalog.words.reasons import filter_words
-from pipelines.dashboard._isolated import Isolated
+from pipelines.dashboard.datasets import WhatIf
 from pipelines.dashboard.page import figure, html, macro
 from pipelines.report import figures
 from pipelines.report.cards import has_failures
@@ -281,3 +284,120 @@ class ScoreCard:
                 numbers[key] = float(write_share(share).removesuffix("%"))
         for key, number in numbers.items():
             self.fields[key].value = None if is_large_integer(number) else number  # the card's words have its digits
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A part of a page that the browser renders again only when one of its own elements changes.
+#
+# NiceGUI otherwise renders the whole page for every update, which is too slow to follow a slider among forty cards.
+
+
+class Isolated(ui.element, component="static/isolated.js"):
+    """It adds no node to the document. Its direct children must stay the same, while theirs may come and go."""
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The cards of the page Decide in three groups: filters that drop something, and folded away, the others.
+
+
+class Fold:
+    """A titled part of the page that starts closed."""
+
+    def __init__(self, title: str) -> None:
+        self._title = title
+        with ui.element("details").classes("fold wide") as self.whole:
+            self._summary = ui.html(title, tag="summary", sanitize=False)
+            self.body = ui.element("div").classes("cards")
+
+    def show_count(self) -> None:
+        """Say in the title how many things it holds; without any, it is hidden."""
+        count = len(self.body.default_slot.children)
+        self._summary.content = f"{self._title} <span>{count}</span>"
+        self.whole.set_visibility(count > 0)
+
+
+class FilterCards:
+    """Cards change their places only in `arrange`, so that none moves under a handle that is being dragged."""
+
+    def __init__(self, scores: Scores, changed: Callable[[Rule], Awaitable[None]], link: str) -> None:
+        self._scores, self._changed, self._link = scores, changed, link
+        self.by_name: dict[str, ScoreCard] = {}
+        self._front = ui.element("div").classes("cards wide")
+        self._idle = Fold("Filters that drop nothing")
+        self._unused = Fold("Scores without a filter")
+        for score in scores.known:
+            measured = scores.measured[score.name]
+            is_twin = score.name.endswith((".cropped", ".masked"))  # with `crop: auto`, the plain score's card shows it
+            if (measured.scored or measured.failed) and not is_twin:
+                self.add(score.name)
+        self._count()
+
+    def add(self, name: str) -> None:
+        """Give a score, or a plain column whose values are read by now, a card."""
+        if name not in (*self.by_name, *WITHOUT_COLUMN):
+            with self._unused.body:
+                self.by_name[name] = ScoreCard(self._scores.score(name), self._scores, None, self._changed, self._link)
+
+    def bring_to_front(self, name: str) -> None:
+        self.add(name)
+        self.by_name[name].whole.move(self._front, target_index=0)
+        self._count()
+
+    def arrange(self, what: WhatIf) -> None:
+        """The filter that drops the most clips comes first."""
+        dropping = [each.score for each in dropping_filters(what.outcome, self._scores.known)]
+        ruled = {bound.rule.score for bound in what.bounds}
+        for name in dict.fromkeys(name for name in (*dropping, *self.by_name) if name in self.by_name):
+            group = self._front if name in dropping else self._idle.body if name in ruled else self._unused.body
+            self.by_name[name].whole.move(group)
+        self._count()
+
+    def _count(self) -> None:
+        self._idle.show_count()
+        self._unused.show_count()
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The switches of the page Decide: the rules that have no threshold.
+
+
+class Switches:
+    """Each is shown only if the dataset has what it needs."""
+
+    def __init__(self, scores: Scores, rules: Callable[[], Rules], change: Callable[[Rules], Awaitable[None]]) -> None:
+        """`rules` gives those that the page shows, and `change` shows others."""
+        self._rules, self._change = rules, change
+        self._crop = ui.switch("Auto crop", value=rules().crop, on_change=self._crop_changed).props("dense")
+        self._crop.tooltip("Judge and export clips without bars, logos, subtitles and repeated frames")
+        self._crop.set_visibility("crop_area" in scores.measured and scores.measured["crop_area"].scored > 0)
+        self._masks = self._switch("Mask overlays", parse_rule(OVERLAYS, "mask"))
+        self._masks.tooltip("Keep clips whose overlays cannot be cropped; training leaves those pixels out")
+        self._masks.bind_visibility_from(self._crop, "value", lambda crops: crops and can_mask(scores))
+        self._copies = self._switch("Drop copies", Rule(COPIES))
+        self._copies.tooltip("Of the same footage in several videos, keep only the best clip")
+        self._copies.set_visibility(was_compared(scores))
+
+    def update(self) -> None:
+        """Show the page's rules."""
+        self._crop.value = self._rules().crop
+        self._masks.value = self._has(OVERLAYS)
+        self._copies.value = self._has(COPIES)
+
+    def _has(self, name: str) -> bool:
+        return any(rule.score == name for rule in self._rules().rules)
+
+    def _without(self, *names: str) -> tuple[Rule, ...]:
+        return tuple(rule for rule in self._rules().rules if rule.score not in names)
+
+    def _switch(self, label: str, rule: Rule) -> ui.switch:
+        async def changed(event: Any) -> None:
+            if event.value != self._has(rule.score):
+                others = self._without(rule.score)
+                await self._change(replace(self._rules(), rules=(*others, rule) if event.value else others))
+
+        return ui.switch(label, value=self._has(rule.score), on_change=changed).props("dense")
+
+    async def _crop_changed(self, event: Any) -> None:
+        if event.value != self._rules().crop:
+            rules = self._rules().rules if event.value else self._without("crop_loss", OVERLAYS)
+            await self._change(Rules(rules, event.value))

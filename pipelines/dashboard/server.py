@@ -19,9 +19,8 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words import formatting
 from pipelines.dashboard._balance_page import BalancePage
 from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard._job_notice import JobNotice, read_job
+from pipelines.dashboard._job_notice import JobNotice, outdated_notice, read_job
 from pipelines.dashboard._marks_page import MarksPage
-from pipelines.dashboard._outdated import outdated_notice
 from pipelines.dashboard._page_work import query
 from pipelines.dashboard._scoring import Queue
 from pipelines.dashboard._takedown import takedown_routes

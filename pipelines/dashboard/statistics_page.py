@@ -25,8 +25,7 @@ from pipelines.dashboard.view import View
 from pipelines.job.second_pass import preview_rules
 from pipelines.report import figures
 from pipelines.report.cards import Card, cards_of
-from pipelines.report.cpu_time import with_all_cpu_time
-from pipelines.report.disk_use import DiskUse, disk_use
+from pipelines.report.costs import DiskUse, disk_use, with_all_cpu_time
 from pipelines.report.page import SHOWN_SOURCES
 from pipelines.report.usage import Usage, read_usage
 from pipelines.spec import SpecError

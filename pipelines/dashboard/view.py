@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 
 from curation.data_files import read_json
 from curation.dataset.schema import BY_HAND, Score
-from curation.decisions.masking import OVERLAYS
+from curation.decisions.repairs import OVERLAYS
 from curation.decisions.rules import Rule, Rules, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
 from pipelines.catalog.decisions.files import read_decision

@@ -16,7 +16,7 @@ from curation.fetch.member import Member, member_of
 from curation.plural import plural
 from pipelines.inputs import _sidecars
 from pipelines.inputs._metadata import Metadata, may_be_metadata, with_former_sidecar
-from pipelines.inputs._trash import Trash, is_trash
+from pipelines.inputs._not_footage import Trash, is_trash
 from pipelines.inputs._tree import InArchive
 from pipelines.inputs.folder import Others, _has_videos_name
 from pipelines.inputs.found import Found, Reading, version_of

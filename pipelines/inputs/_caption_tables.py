@@ -17,8 +17,7 @@ from contextlib import suppress
 
 from curation.dataset.list_layout import Choices, Layout, ListedClip, Video, header_names
 from curation.dataset.lists import ListError, suffix_of
-from curation.dataset.path_lines import split_line
-from curation.dataset.records import Records, read_records
+from curation.dataset.records import Records, read_records, split_line
 from curation.fetch.location import local_path
 from curation.plural import plural
 from pipelines.inputs._rows import Rows

@@ -14,8 +14,6 @@ import numpy as np
 from curation.clips.mark import has_mark
 from curation.fetch.location import local_path
 from curation.plural import plural
-from pipelines.inputs._trash import Trash, is_trash
-from pipelines.inputs._unfinished import unfinished
 from pipelines.inputs.found import Found
 
 _MEDIA = re.compile(r"(part-[0-9a-f]{32}-\d+|pack-[0-9a-f]{32})\.tar")
@@ -129,3 +127,115 @@ def _kind_of_output(folder: str, names: Collection[str]) -> str | None:
     if "metrics.jsonl" in names and _TRAINING_STAGE.fullmatch(folder.rpartition("/")[2]):
         return "a training stage"
     return None
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Where systems keep deleted videos, and where NAS, photo and editing software keep previews of the user's videos.
+#
+# Only names that a program gives are listed, and hidden folders that say what they hold. A folder that a person has
+# called `trash` or `previews` is searched.
+
+_DELETED = (
+    r"\$RECYCLE\.BIN/|RECYCLER/S-1-|(?-i:RECYCLED)/|System Volume Information/",  # Windows
+    r"\.[^./]*(trash|recycle|deleted)[^/]*/",  # the hidden folders of desktops, galleries and file managers
+    r"\.local/share/Trash/|Network Trash Folder/",  # Linux desktops, macOS
+    r"[#@]_?recycled?([ ._-]?bin)?/|Network Recycle Bin[^/]*/|trashbox/",  # Synology, QNAP, Buffalo and other NAS
+    r"\.trashed-\d+-",  # Android
+    r"\.stversions/|\.sync/Archive/|\.dropbox\.cache/|files_(trashbin|versions)/",  # sync clients, Nextcloud
+    r"\.debris/|\.SynologyWorkingDirectory/|@synologydrive/",  # MEGA, Synology Drive
+    r"[#~.]snapshots?/|@Recently-Snapshot/|@sharesnap/|\.zfs/snapshot/",  # snapshots keep what was deleted since
+)
+_PREVIEWS = (
+    r"@eaDir/|SYNOPHOTO_FILM",  # Synology
+    r"@__thumb/|@Transcode/|\.wdmc/",  # QNAP, WD
+    r"\.[^./]*(thumb|preview)[^/]*/|\.cache/thumbnails/|\.AppleDouble/",
+    r"[^/]+\.photoslibrary/(scopes/[^/]+/)?resources/|[^/]+\.lrdata/",  # Apple Photos, Lightroom
+    r"[^/]+\.(photolibrary|aplibrary)/(Previews|Thumbnails)/",  # iPhoto, Aperture
+    r"encoded-video/|\.photoprism/|Plex Versions/",  # Immich, PhotoPrism, Plex
+    r"Adobe Premiere Pro (Video Previews|Preview Files)/|CacheClip/|ProxyMedia/",  # Premiere, Resolve
+    r"[^/]+\.(fcpbundle|imovielibrary)/[^/]+/(Render Files|Transcoded Media|Analysis Files)/|__Trash/",  # Final Cut
+    r"[^/]+\.(lrv|lrf)$|LRV_[\d_]+\.(insv|mp4)$|M4ROOT/SUB/",  # the small copies of GoPro, Insta360, DJI and Sony
+)
+TRASH = rf"(?i)(^|/)({'|'.join((*_DELETED, *_PREVIEWS))})"
+"""Found in the path of a deleted video or a preview. A regular expression that DuckDB reads too."""
+
+_KINDS = {
+    "deleted video": re.compile(rf"(?i)(^|/)({'|'.join(_DELETED)})"),
+    "preview": re.compile(rf"(?i)(^|/)({'|'.join(_PREVIEWS)})"),
+}
+_ANY = re.compile(TRASH)
+
+
+def is_trash(path: str) -> bool:
+    """Whether a path, relative to the input that found it, is that of a deleted file or a preview."""
+    return bool(_ANY.search(path))
+
+
+class Trash:
+    """Counts the deleted videos and previews that one search leaves out."""
+
+    def __init__(self) -> None:
+        self._counts = dict.fromkeys(_KINDS, 0)
+        self._examples: dict[str, str] = {}
+
+    def add(self, path: str) -> None:
+        """Count a path for which `is_trash` holds."""
+        kind = next(kind for kind, pattern in _KINDS.items() if pattern.search(path))
+        self._counts[kind] += 1
+        self._examples[kind] = min(path, self._examples.get(kind, path))
+
+    def report(self, place: str, say: Callable[[str], None]) -> None:
+        for kind, example in sorted(self._examples.items()):
+            number = self._counts[kind]
+            what = f"{number} {kind}s, such as" if number > 1 else f"the {kind}"
+            say(f"{place}: left out {what} {example}; to curate one anyway, name it as an input")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Files that a downloader or a copy program is still writing, or has abandoned.
+
+UNFINISHED = (
+    r"(?i)(\.("
+    r"part|partial|part-Frag\d+"  # Firefox, yt-dlp, curl wrappers, Transmission, rclone, old Edge
+    r"|crdownload|crswap|opdownload|download|downloading"  # Chromium, Opera, Safari
+    r"|!qB|!ut|!bt|bc!|az!"  # BitTorrent clients
+    r"|filepart|dtapart|fdmdownload|xltd|td|mega|incomplete|unfinished|tmp|temp"
+    r")|_\.gstmp)+$"
+)
+"""What is appended to the final name. A regular expression that DuckDB reads too."""
+
+_NAME = re.compile(
+    UNFINISHED + r"|\.temp\.\w+$"  # yt-dlp, while it joins streams
+    r"|^\..+\.\w{2,4}\.[A-Za-z0-9]{6}$"  # rsync
+    r"|\.\w{2,4}\.[0-9a-f]{8}$"  # the AWS CLI
+    r"|^\.pending-\d+-"  # Android
+    r"|^\.(azDownload|tmp|partial|fuse_hidden|nfs)[-0-9]"  # AzCopy, our own writers, files deleted while open
+)
+_CONTROL_FILES = (".aria2", ".st", ".lftp-pget-status", ".ytdl")
+"""aria2, axel and lftp write under the final name, and keep one of these beside it until they are done."""
+_ONE_STREAM = re.compile(r"(.+)\.f(?:\d+|(?:hls|dash|http)[\w-]*)(?:-\w+)?\.\w+")  # yt-dlp's, before joining
+
+
+def has_unfinished_name(name: str) -> bool:
+    return bool(_NAME.search(name))
+
+
+def unfinished(folder: str, names: Collection[str]) -> set[str]:
+    """Those of a folder's files that are not complete."""
+    if folder.lower().endswith(".download") and "Info.plist" in names:  # Safari's bundle
+        return set(names) - {"Info.plist"}
+    found = set(filter(has_unfinished_name, names))
+    controlled = (stem for stem, suffix in map(os.path.splitext, names) if suffix in _CONTROL_FILES)
+    found.update(set(controlled).intersection(names))
+    return found | _single_streams(names, found)
+
+
+def _single_streams(names: Collection[str], partial: Collection[str]) -> set[str]:
+    """`a.f137.mp4`, while another stream is being fetched or once the joined video is there."""
+    streams = {name: found[1] for name in names if (found := _ONE_STREAM.fullmatch(name))}
+    if not streams:
+        return set()
+    fetching = {found[1] for name in partial if (found := _ONE_STREAM.match(name))}
+    fetching |= {name.rpartition(".temp.")[0] for name in partial}
+    joined = {stem for stem, suffix in map(os.path.splitext, names) if suffix in (".mp4", ".mkv", ".webm")}
+    return {name for name, stem in streams.items() if stem in fetching or stem in joined}

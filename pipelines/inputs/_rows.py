@@ -14,8 +14,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.list_layout import Layout, ListedClip, Video
 from curation.dataset.lists import ListError
-from curation.dataset.path_lines import MAY_BE_MORE, Line, split_line
-from curation.dataset.records import Records, file_columns, read_records
+from curation.dataset.records import MAY_BE_MORE, Line, Records, file_columns, read_records, split_line
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.member import Member

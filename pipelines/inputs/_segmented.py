@@ -4,11 +4,11 @@ import os
 from collections.abc import Iterable
 from contextlib import suppress
 
+from curation.fetch.identity import combined
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import local_path, local_uri
 from curation.fetch.member import Member
 from curation.fetch.segmented import KIND, Segmented, candidates, is_playlist, segmented
-from curation.fetch.version import combined
 from pipelines.inputs.found import Found, Reading, local_file
 
 

@@ -15,11 +15,10 @@ import pyarrow.compute as pc
 
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archives
-from curation.fetch.identity import source_id
+from curation.fetch.identity import checksum, source_id
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.local_file import fetched
 from curation.fetch.location import local_path
-from curation.fetch.version import checksum
 from curation.plural import plural
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset

@@ -13,10 +13,10 @@ import pyarrow as pa
 from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset.list_layout import Choices
+from curation.fetch.identity import local_version, remote_version
 from curation.fetch.input_policy import Forbidden, from_environment
 from curation.fetch.location import file_system, is_web, local_path, local_uri, readable
 from curation.fetch.pace import Pace, asks_to_slow_down, host_of, retry_after
-from curation.fetch.version import local_version, remote_version
 from curation.url_secrets import without_secrets
 from pipelines.inputs.columns import Columns
 from pipelines.inputs.partition import Owner
@@ -44,7 +44,7 @@ class Found(NamedTuple):
     part: dict[str, Any] | None = None
     """See `curation.dataset.entries.Given.loads`. `former`: what earlier releases read instead."""
     version: int | None = None
-    """See `curation.fetch.version`."""
+    """See `curation.fetch.identity`."""
 
     def having(self, **more: Any) -> "Found":
         """With those of these keys in its part that are not empty."""

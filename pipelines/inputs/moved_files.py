@@ -8,11 +8,10 @@ from typing import Any
 
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archives
-from curation.fetch.identity import source_id
+from curation.fetch.identity import checksum, source_id
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.local_file import fetched
 from curation.fetch.member import file_name
-from curation.fetch.version import checksum
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs.found import Found
 from pipelines.inputs.sources import is_there

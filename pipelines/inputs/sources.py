@@ -26,10 +26,11 @@ from curation.dataset.lists import ListError, NoColumn, suffix_of
 from curation.dataset.records import Records, read_records
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
-from curation.fetch.braces import expand_braces
+from curation.fetch.failures import describe_failure
 from curation.fetch.identity import source_id
 from curation.fetch.input_policy import Forbidden, check_allowed, enforce
 from curation.fetch.location import (
+    expand_braces,
     file_system,
     is_web,
     local_path,
@@ -40,14 +41,12 @@ from curation.fetch.location import (
     without_query,
 )
 from curation.fetch.member import Member, archive_kind, member_of
-from curation.fetch.store_errors import describe_failure
 from curation.fetch.store_urls import spellings
 from curation.fetch.web_page import is_known_page
 from curation.url_secrets import PublicError
 from pipelines.inputs._archived import listings, member_ids
 from pipelines.inputs._caption_tables import VIDEO_LINES, paired_lines
-from pipelines.inputs._files import Located, globbed, in_folder, members, of_files, top_of
-from pipelines.inputs._list_folders import lists_in
+from pipelines.inputs._files import Located, globbed, in_folder, lists_in, members, of_files, top_of
 from pipelines.inputs._metadata import Metadata, with_sidecars
 from pipelines.inputs._rows import Rows, embedded
 from pipelines.inputs._segmented import of_playlist

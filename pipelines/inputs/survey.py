@@ -16,15 +16,12 @@ import pyarrow as pa
 
 from curation.decisions.score_table import connect
 from curation.fetch.pace import Pace
-from curation.fetch.signed_urls import unsigned
-from curation.fetch.store_urls import spellings
+from curation.fetch.store_urls import ALIAS_PATTERN, BUCKET_PATTERN, spellings, unsigned
 from curation.url_secrets import MAY_HAVE_SECRETS
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.inputs._given import CHANGED, Parts
-from pipelines.inputs._spellings import use_stored_spellings
-from pipelines.inputs._trash import PATTERN as TRASH
-from pipelines.inputs._unfinished import SUFFIX as UNFINISHED
+from pipelines.inputs._not_footage import TRASH, UNFINISHED
 from pipelines.inputs.found import Found
 from pipelines.inputs.partition import Seen
 from pipelines.inputs.removed import NAME as REMOVED
@@ -335,3 +332,34 @@ def _insert(con: duckdb.DuckDBPyConnection, name: str, rows: pa.Table, place: in
 
 def _text(uri: bytes) -> str:
     return uri.decode("utf-8", "surrogateescape")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Give the inputs the URLs that the dataset has for them, so that another spelling is not taken for a new video.
+
+
+def use_stored_spellings(con: duckdb.DuckDBPyConnection) -> None:
+    """Change the uris in the survey's tables `listed` and `parts` to those of `stored` that name the same objects."""
+    if not con.execute("FROM stored LIMIT 1").fetchall():
+        return
+    if not _has_alias(con, "stored") and not _has_alias(con, "listed"):
+        return
+    stored = _buckets(con, "stored")
+    respelled = "encode(replace(decode(uri), $given, $stored))"
+    is_known_so = f"uri NOT IN (SELECT uri FROM stored) AND {respelled} IN (SELECT uri FROM stored)"
+    for given in _buckets(con, "listed"):
+        for other in sorted(stored & spellings(given) - {given}):
+            for table in ("listed", "parts"):
+                sql = f"UPDATE {table} SET uri = {respelled} WHERE {is_known_so}"
+                con.execute(sql, {"given": given, "stored": other})
+
+
+def _has_alias(con: duckdb.DuckDBPyConnection, table: str) -> bool:
+    return bool(
+        con.execute(f"FROM {table} WHERE regexp_matches(try(decode(uri)), ?) LIMIT 1", [ALIAS_PATTERN]).fetchall()
+    )
+
+
+def _buckets(con: duckdb.DuckDBPyConnection, table: str) -> set[str]:
+    sql = f"SELECT DISTINCT regexp_extract(decode(uri), ?, 1) FROM {table}"
+    return {bucket for (bucket,) in con.execute(sql, [BUCKET_PATTERN]).fetchall()}

@@ -10,7 +10,7 @@ from curation.fetch.opt_out import SKIP
 from curation.fetch.store_urls import distinct
 from curation.plural import plural
 from curation.scorers.captions.fields import is_field
-from curation.scoring.dependencies import columns_of
+from curation.scoring.plan import columns_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
 from pipelines.inputs.changed_files import changed_files

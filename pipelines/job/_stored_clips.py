@@ -6,7 +6,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from curation.dataset.scored_files import write_scored
+from curation.dataset.segment import write_scored
 from curation.decisions.lacking import measures_of_tasks
 from curation.scoring.plan import Task, expensive_columns, only
 from curation.weights.retired import EARLIER_VERSIONS

@@ -12,11 +12,13 @@ from pipelines.errors import JobFailed
 from pipelines.export.shards.write import export
 from pipelines.inputs.downloaded import opt_out_warnings
 from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
+from pipelines.job.curate import Curation
 from pipelines.job.saved_rules import SavedChanges
 from pipelines.job.second_pass import job_rules
 from pipelines.job.steps import Job
 from pipelines.job.verify import verify
 from pipelines.report import page
+from pipelines.report.costs import CpuTime, add_cpu_time
 from pipelines.store.commit import compact
 from pipelines.store.duplicates import near_duplicates_of
 
@@ -109,3 +111,17 @@ def write_report(job: Job) -> None:
     job.tell("reporting")
     with job.showing_parts("reporting"):
         page.write_report(job.dataset, job.spec.decision.name)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The closing step of `curate` that writes the shards, and records the CPU time that belongs to no video.
+
+
+def write_timed_shards(job: Curation) -> None:
+    """Write the shards, and record the run's CPU time up to here, so that the report can show it."""
+    if job.clock is None:
+        write_shards(job)
+        return
+    other_s = max(0.0, job.clock.lap() - job.place.local_stages_cpu_s())
+    write_shards(job)
+    add_cpu_time(job.dataset.storage, CpuTime(max(0.0, job.clock.lap()), other_s))

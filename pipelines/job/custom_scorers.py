@@ -9,8 +9,7 @@ from curation.dataset.schema import CLIPS
 from curation.decisions.columns import BUILT_IN, DERIVED, RESERVED
 from curation.scoring.column import SCORED_ON, TYPES, all_fields
 from curation.scoring.custom import Packed, ScorerError, imported
-from curation.scoring.dependencies import columns_of, inputs_of
-from curation.scoring.plan import by_stage
+from curation.scoring.plan import by_stage, columns_of, inputs_of
 from curation.scoring.scorer import STAGES, Scorer
 from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset

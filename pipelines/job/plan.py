@@ -16,12 +16,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.clips.delivery import COLUMNS, MAX_LOSS, plan_delivery
-from curation.dataset.timings import custom_timings
-from curation.decisions.source_table import COSTS
+from curation.dataset.schema import custom_timings
+from curation.decisions.score_table import COSTS
 from curation.plural import plural
 from curation.scorers.built_in import SCORERS
-from curation.scoring.dependencies import columns_of, inputs_of
-from curation.scoring.plan import by_stage
+from curation.scoring.plan import by_stage, columns_of, inputs_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.catalog.rows.corrected_rows import corrected_clips
@@ -35,8 +34,7 @@ from pipelines.job.resources.admission import admit
 from pipelines.job.resources.allocate import allocate
 from pipelines.job.resources.demands import STAGES, Demand, demands_of, footprint_of
 from pipelines.job.resources.share import Share
-from pipelines.report.cpu_time import read_cpu_time
-from pipelines.report.disk_use import DiskUse, bytes_in, disk_use
+from pipelines.report.costs import DiskUse, bytes_in, disk_use, read_cpu_time
 from pipelines.report.usage import Usage, read_usage
 from pipelines.spec import Spec
 from pipelines.store.small_sources import SMALL

@@ -2,8 +2,7 @@
 
 import os
 
-from curation.fetch.allowed_weights import check_weight_files
-from curation.fetch.input_policy import Forbidden, InputPolicy, from_environment
+from curation.fetch.input_policy import Forbidden, InputPolicy, check_weight_files, from_environment
 from curation.weights.fetch import fetch_missing, fetched
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.published import TRANSNETV2

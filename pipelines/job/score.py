@@ -9,8 +9,8 @@ from collections.abc import Callable, Collection, Sequence
 
 from curation.clips.delivery import BOX_COLUMNS
 from curation.decisions.clip_ids import id_numbers
-from curation.decisions.crop import limit_of
 from curation.decisions.decide import checksum
+from curation.decisions.repairs import limit_of
 from curation.plural import plural
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision

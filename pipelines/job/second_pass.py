@@ -15,8 +15,7 @@ from curation.decisions.columns import filterable
 from curation.decisions.decide import TABLE, decided, resolve
 from curation.decisions.rules import Rules, parse_rules
 from curation.decisions.sampling_rules import BALANCE
-from curation.scoring.dependencies import columns_of
-from curation.scoring.plan import expensive_columns, given_by, only
+from curation.scoring.plan import columns_of, expensive_columns, given_by, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import with_choices
 from pipelines.catalog.queries.cache import open_catalog

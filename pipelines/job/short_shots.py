@@ -16,10 +16,9 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.clips.remaining import StoredClip
-from curation.dataset.schema import MIN_CLIP, SOURCES, scores_of
+from curation.clips.plan import StoredClip
+from curation.dataset.schema import MIN_CLIP, SOURCES, add_timings, scores_of
 from curation.dataset.steps import discard_steps
-from curation.dataset.timings import add_timings
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decision_parts, parts_in_sql
 from pipelines.catalog.tables.spill import insert, number, spilling

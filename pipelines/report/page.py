@@ -44,7 +44,7 @@ from pipelines.catalog.words.filters import Filter, dropping_filters, filters_of
 from pipelines.catalog.words.reasons import videos_without_clips
 from pipelines.report import figures
 from pipelines.report.cards import EXAMPLES, at_edges, cards_of, compared_column
-from pipelines.report.cpu_time import with_all_cpu_time
+from pipelines.report.costs import with_all_cpu_time
 from pipelines.report.usage import read_usage
 
 # A list of numbers and nulls over several lines. JSON text holds no line break, so no string can match.

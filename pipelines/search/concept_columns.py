@@ -25,7 +25,7 @@ from curation.decisions.clip_set import ClipSet
 from curation.decisions.score_columns import read_table
 from curation.scorers.concepts import classifier
 from curation.scorers.concepts.classifier import Classifier, Description
-from curation.scorers.concepts.column import concept_column, is_concept
+from curation.scorers.concepts.scorer import concept_column, is_concept
 from curation.scoring.column import SCORED_ON
 from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset
@@ -38,7 +38,7 @@ from pipelines.errors import Refused
 from pipelines.search import examples
 from pipelines.search.embedding_file import EmbeddingFile, count_models, usual_model
 from pipelines.search.pieces import InFile
-from pipelines.search.rounded import Rounded
+from pipelines.search.quantizer import Rounded
 from pipelines.search.towers import Towers
 from pipelines.spec import Spec
 

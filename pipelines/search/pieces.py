@@ -21,7 +21,7 @@ from pipelines.catalog.dataset import DatasetError, is_segment
 from pipelines.catalog.rows.parts import ClipPart
 from pipelines.search.embedding_file import EMBEDDING_COLUMNS, Batch, EmbeddingFile
 from pipelines.search.index import Index, read_index
-from pipelines.search.rounded import Rounded
+from pipelines.search.quantizer import Rounded
 
 _STORED_ROW = "stored row"  # no column of a dataset has a space in its name
 _FEW = 2048  # clips whose pages are looked up; more need nearly all pages of a file

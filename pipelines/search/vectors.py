@@ -24,7 +24,7 @@ from pipelines.catalog.tables.tasks import over_parts
 from pipelines.search.embedding_file import MODEL_COLUMNS, count_models, usual_model
 from pipelines.search.index import build_indexes, without_index, worth_indexing
 from pipelines.search.pieces import InFile, InMemory, Piece, pieces_of
-from pipelines.search.rounded import Rounded
+from pipelines.search.quantizer import Rounded
 
 HIT = np.dtype([("place", np.int64), ("value", np.float32), ("products", np.float32, (FRAMES,))])
 """A clip with its logit or cosine. With a logit, it has the products of its frames with the classifier's weights."""

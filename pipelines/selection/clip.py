@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from curation.clips.delivery import Delivery, plan_delivery
 from curation.fetch.member import file_name
 from curation.scorers.captions.kinds import clip_caption
-from curation.scorers.transcript.words import clip_transcript
+from curation.scorers.transcript.writing import clip_transcript
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.corrected_times import delivered_columns
 from pipelines.catalog.tables.media import clip_media

@@ -19,11 +19,10 @@ import pyarrow as pa
 from curation.dataset.numbers import EXACT_FLOATS
 from curation.decisions.clip_ids import with_ids
 from curation.decisions.clip_set import ClipSet
-from curation.decisions.crop import limit_of
 from curation.decisions.decide import resolve
-from curation.decisions.masking import OVERLAYS
 from curation.decisions.mixed_versions import mixed_version_warnings
 from curation.decisions.reasons import crop_limit
+from curation.decisions.repairs import OVERLAYS, limit_of
 from curation.decisions.rules import Rules
 from curation.decisions.trims import delivered_s
 from pipelines.catalog.dataset import Dataset
@@ -40,8 +39,8 @@ from pipelines.catalog.transaction import open_for_reading, transaction
 from pipelines.catalog.words import formatting
 from pipelines.choices import corrections, manual_edits, video_choices
 from pipelines.selection import listing
-from pipelines.selection import rules as selection_rules
 from pipelines.selection import steps as selection
+from pipelines.selection import steps as selection_rules
 from pipelines.selection.clip import Clip
 from pipelines.selection.steps import Selected, Step
 

@@ -3,15 +3,19 @@
 A recipe names no row, so it can be pickled, and evaluated again when the dataset has changed.
 """
 
+import hashlib
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar, Protocol
 
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import Scores, clips_where
+from curation.dataset.schema import FOUND
+from curation.decisions.by_part import Scores, clips_where, select_clips
+from curation.decisions.choices import choices_of, with_changes
 from curation.decisions.clip_ids import places_of_ids
 from curation.decisions.decide import judge, resolve
+from curation.decisions.part_scores import PartScores
 from curation.decisions.rules import Rule, Rules, parse_rules
 from curation.decisions.sampling_rules import SPLIT
 from curation.decisions.split import SPLITS, VALIDATION, held_out
@@ -19,6 +23,7 @@ from pipelines.catalog.decisions.files import bounds_of, read_decision, record_a
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
 from pipelines.catalog.queries.saved_verdicts import kept_clips
 from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.choices.writes import write_set
 from pipelines.search.find import finder_of
 from pipelines.selection import listing
 
@@ -180,3 +185,36 @@ def _places(scores: Scores, clip_ids: pa.ChunkedArray) -> np.ndarray:
     places = places_of_ids(scores, clip_ids)
     places = places[places >= 0]
     return places[np.sort(np.unique(places, return_index=True)[1])]
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A selection as the rules of a decision.
+
+
+def rules_for(snapshot: Snapshot, selected: Selected) -> Rules:
+    """Rules that keep exactly these clips: their own if those do, else one on a set of ids, which is written now."""
+    scores, rules, wanted = snapshot.parts, selected.rules, selected.clips_in(snapshot).clips
+    passing = judge(scores, resolve(scores, rules)).kept
+    gated = select_clips(scores, _is_gated, step="finding gated clips")
+    if wanted and passing.is_same(wanted - (gated - passing)):
+        return rules
+    ids, name = _sorted_ids(snapshot, selected), name_for(snapshot, selected)
+    write_set(snapshot.dataset, name, ids, [1.0] * len(ids))
+    others = [rule for rule in rules.rules if rule.score in ("crop_loss", SPLIT)]
+    choices = choices_of(rules)
+    kept = {clip_id: "keep" for clip_id in ids if choices.get(clip_id) == "keep"}
+    return with_changes(Rules((Rule(FOUND.name, labels=(name,)), *others), rules.crop), kept)
+
+
+def _is_gated(part: PartScores) -> np.ndarray:
+    return np.asarray(part.gate_codes != 0)
+
+
+def name_for(snapshot: Snapshot, selected: Selected) -> str:
+    """A name that only this selection has."""
+    text = repr((_sorted_ids(snapshot, selected), selected.rules.as_data()))
+    return f"selection-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
+
+
+def _sorted_ids(snapshot: Snapshot, selected: Selected) -> list[str]:
+    return sorted(snapshot.take(selected.clips_in(snapshot).clips.places(), ["clip_id"])["clip_id"].to_pylist())

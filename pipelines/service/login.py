@@ -1,11 +1,12 @@
 """A browser logs in with a token, and gets the cookie of a session. The dashboard on its own can ask for that too."""
 
+from typing import Any
 from urllib.parse import parse_qs
 
 from fastapi import APIRouter, FastAPI, Request
-from starlette.responses import RedirectResponse, Response
+from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from pipelines.service._html import html_page
+from pipelines.report import figures
 from pipelines.service.auth import COOKIE, Failures, Gate, cookie_path
 from pipelines.service.tokens import TokenStore
 
@@ -55,3 +56,24 @@ def _local(where: str, home: str) -> str:
     """A path of this service to go to; never another site's."""
     plain = where.startswith("/") and not where.startswith("//") and "\\" not in where and "\n" not in where
     return where if plain and where.isprintable() else home
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A page of the service, from its template.
+
+_POLICY = {
+    "Content-Security-Policy": "default-src 'self'; script-src 'self'; style-src 'self' 'unsafe-inline'; "
+    "img-src 'self' data:; frame-ancestors 'none'; object-src 'none'; base-uri 'self'; form-action 'self'",
+    "Cache-Control": "no-store",
+}
+
+
+def render(request: Request, name: str, /, **values: Any) -> str:
+    """The template's links begin with `root`, the path of the public URL."""
+    template = figures.environment().get_template(f"service/{name}.html.j2")
+    return template.render(root=request.scope.get("root_path", ""), **values)
+
+
+def html_page(request: Request, name: str, /, status: int = 200, **values: Any) -> HTMLResponse:
+    """Return a whole page, which may load nothing from elsewhere."""
+    return HTMLResponse(render(request, name, **values), status, _POLICY)

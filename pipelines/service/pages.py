@@ -13,13 +13,12 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from curation.url_secrets import public
 from pipelines.dashboard.proxy import is_at_this_machine
-from pipelines.service._html import html_page, render
 from pipelines.service._samples import MOST_STEPS
 from pipelines.service._store import JobError
 from pipelines.service.auth import LOCAL, Failures, principal_of
 from pipelines.service.form import SECTION_TITLES, folders, sections
 from pipelines.service.jobs import Jobs
-from pipelines.service.login import login_routes
+from pipelines.service.login import html_page, login_routes, render
 from pipelines.service.ownership import check_may_change
 from pipelines.service.tokens import Principal, TokenStore
 from pipelines.service.train_page import TRAIN_LINK, train_values

@@ -15,13 +15,12 @@ from curation.version import __version__
 from pipelines.service._job_list import Job
 from pipelines.service._store import JobError
 from pipelines.service.auth import SAFE_METHODS, principal_of
-from pipelines.service.cluster import Cluster, ClusterView
+from pipelines.service.cluster import Cluster, ClusterView, Pulse
 from pipelines.service.exports import Export, Exports
 from pipelines.service.holders import Holder
 from pipelines.service.jobs import Jobs
 from pipelines.service.ownership import check_may_change
 from pipelines.service.progress import ProgressOut, progress_of
-from pipelines.service.pulse import Pulse
 from pipelines.service.record import ENDED, JOB_ID, Action, Kind, State
 from pipelines.service.tokens import Principal, Role
 from pipelines.spec import Spec

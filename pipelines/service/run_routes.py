@@ -8,13 +8,12 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from pipelines.service import _photos
 from pipelines.service._store import JobError
-from pipelines.service._trainer import ask_trainer
 from pipelines.service.auth import BODY_BYTES
 from pipelines.service.jobs import Jobs
 from pipelines.service.record import JOB_ID
 from pipelines.service.routes import JobId, JobOut, Submitter, fault_responses, needs
-from pipelines.service.runs import RunOrder, run_policy
-from pipelines.service.starting_models import check_lora, check_start
+from pipelines.service.runs import RunOrder, ask_trainer, run_policy
+from pipelines.service.train_page import check_lora, check_start
 
 
 class RunIn(BaseModel):

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import scores_of
-from curation.decisions.source_table import COSTS, LOSSES
+from curation.decisions.score_table import COSTS, LOSSES
 from curation.errors import NOT_APPLICABLE
 from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
 

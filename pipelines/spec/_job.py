@@ -19,18 +19,16 @@ from curation.dataset.entries import CAPTION, schema_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import FOUND
 from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN, filterable
-from curation.decisions.masking import OVERLAYS
+from curation.decisions.repairs import OVERLAYS
 from curation.decisions.rules import Rule, RulesError, parse_rules
 from curation.decisions.sampling_rules import COPIES
 from curation.scorers.built_in import SCORERS, built_in_scorers
 from curation.scorers.captions import fields
 from curation.scorers.captions.scorer import Captions
-from curation.scorers.concepts.column import concept_column
-from curation.scorers.concepts.scorer import ROLE, Question, prompt_for
+from curation.scorers.concepts.scorer import ROLE, Question, concept_column, prompt_for
 from curation.scorers.motion.scorer import Motion
 from curation.scoring.column import Column, all_fields
-from curation.scoring.dependencies import columns_of
-from curation.scoring.plan import Task, given_by, plan, uses
+from curation.scoring.plan import Task, columns_of, given_by, plan, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer, follows_crop
 from curation.weights.implementations import PROFILES, SEARCH_MODEL
 from curation.weights.registry import Choice, choose

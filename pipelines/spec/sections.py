@@ -15,7 +15,7 @@ from pydantic import (
 
 from curation.dataset.as_written import number, shown
 from curation.decisions import presets
-from curation.decisions.masking import OVERLAYS
+from curation.decisions.repairs import OVERLAYS
 from curation.decisions.rules import DECISION_NAME, parse_rules
 from curation.weights.retired import RETIRED
 from pipelines.spec.units import Bytes, Seconds

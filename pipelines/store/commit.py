@@ -20,11 +20,10 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.schema import CONTENT_ID, SOURCES
+from curation.dataset.schema import CONTENT_ID, SOURCES, add_timings
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from curation.dataset.store_cache import as_listed
-from curation.dataset.timings import add_timings
 from curation.dataset.video_identity import VIDEO_COLUMNS
 from curation.source import failed_row
 from pipelines import hooks

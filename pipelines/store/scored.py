@@ -17,16 +17,15 @@ import pyarrow.parquet as pq
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.column_reader import naming_damage
 from curation.dataset.extra_columns import conformed, merged_schema
-from curation.dataset.schema import SOURCES
+from curation.dataset.schema import SOURCES, add_timings
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.storage import Storage
-from curation.dataset.timings import add_timings
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.catalog.rows.corrected_scores import add_scores, of_corrected_clips
 from pipelines.catalog.tables.change import new_values
 from pipelines.catalog.tables.spill import insert, spilling
 from pipelines.store.commit import compact, compact_sources
-from pipelines.store.dependent_scores import without_outdated
+from pipelines.store.dependents import without_outdated
 from workers.tasks import each
 
 _FILES_AT_ONCE = 256  # of one task

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from curation.advice import Advised
 from curation.plural import plural
-from curation.scorers.transcript.words import clip_transcript
+from curation.scorers.transcript.writing import clip_transcript
 from pipelines.trainers.plan import ExportPlan, Planned
 from pipelines.trainers.target import Trainer
 

@@ -1,15 +1,16 @@
 """`--caption-template`: the caption of an exported file, composed from its clip's columns and its own spoken words."""
 
 import difflib
+import math
 import re
 import string
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
+from curation.clips.correction import correction_of
 from curation.dataset.trigger_word import has_trigger, with_placeholder_filled
-from curation.scorers.transcript import words
+from curation.scorers.transcript import writing
 from pipelines.catalog.dataset import DatasetError
-from pipelines.trainers import _facts
 from pipelines.trainers.target import PLAIN_TEMPLATE, QUOTED_DIALOGUE, Model
 
 OF_MODEL = "model"
@@ -74,7 +75,7 @@ class Template:
                 raise DatasetError(
                     f"--caption-template: there is no {{{name}}}{hint}; use {', '.join(_FIELDS)} or a column's name"
                 )
-        return [name for name in (*named, *_facts.COLUMNS, *words.COLUMNS, words.EDITED) if name in known]
+        return [name for name in (*named, *COLUMNS, *writing.COLUMNS, writing.EDITED) if name in known]
 
     def caption(self, piece: Piece, description: str) -> str:
         """In one line; "" if there is nothing to say. `description` is the value of `{caption}`."""
@@ -102,7 +103,7 @@ class Template:
 
     def _values(self, piece: Piece, description: str) -> dict[str, Any]:
         row = piece.row
-        spoken, language = words.words_between(row, piece.start_s, piece.end_s), words.language_name(row)
+        spoken, language = writing.words_between(row, piece.start_s, piece.end_s), writing.language_name(row)
         dialogue = ""
         if spoken and "<d>" not in description:
             dialogue = self._dialogue[bool(language)].format(words=spoken, language=language)
@@ -110,8 +111,8 @@ class Template:
             **row,
             "trigger": self._trigger,
             "caption": description,
-            "camera": _facts.camera(row, piece.is_whole),
-            "shot": _facts.shot_size(row, piece.height_px),
+            "camera": camera(row, piece.is_whole),
+            "shot": shot_size(row, piece.height_px),
             "dialogue": dialogue,
             "transcript": spoken,
             "language": language if spoken else "",
@@ -151,3 +152,50 @@ def _shown(value: Any, digits: str) -> str:
     if isinstance(value, float):
         return format(value, digits or ".6g")
     return "" if value is None else str(value).strip()
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Sentences about what was measured of a clip. Each is empty unless it is certain: a caption may omit, but not lie.
+
+COLUMNS = ("camera", "camera_confidence", "flow_dx", "flow_dy", "flow_divergence", "face_area")
+_CERTAIN = 0.9  # of `camera_confidence`
+_MOVES = {
+    # The optical flow that must confirm the move, its least mean, and the words if it is negative and positive.
+    "horizontal": ("flow_dx", 0.1, ("moves to the right", "moves to the left")),
+    "vertical": ("flow_dy", 0.1, ("moves down", "moves up")),
+    "zooming": ("flow_divergence", 0.01, ("moves back", "moves in")),
+}
+_FACE_ASPECT = 1.3  # height to width of a face's box
+_SHOT_SIZES = {"a close-up": (0.45, math.inf), "a medium close-up": (0.28, 0.40), "a medium shot": (0.15, 0.24)}
+"""By the face's fraction of the frame's height. In the gaps, either name would do. A small face proves no wide shot."""
+
+
+def camera(row: Mapping[str, Any], is_whole: bool) -> str:
+    """How the camera moves. A move may lie in another part of the clip, so it is said only of the whole."""
+    if (row.get("camera_confidence") or 0) < _CERTAIN or _is_stale(row, "camera"):
+        return ""
+    if row["camera"] == "static":
+        return "The camera holds a static shot."
+    if row["camera"] not in _MOVES or not is_whole:
+        return ""
+    column, least, words = _MOVES[row["camera"]]
+    flow = row.get(column) or 0
+    return f"The camera {words[flow > 0]}." if abs(flow) >= least else ""
+
+
+def shot_size(row: Mapping[str, Any], shown_height_px: int) -> str:
+    """The shot size, if the largest face gives the same one in the first, middle and last frame."""
+    if _is_stale(row, "face_area"):
+        return ""
+    pixels = row["width"] * row["height"]
+    heights = [math.sqrt(_FACE_ASPECT * area * pixels) / shown_height_px for area in row.get("face_area") or ()]
+    for name, (least, most) in _SHOT_SIZES.items():
+        if heights and least <= min(heights) and max(heights) <= most:
+            return f"The framing is {name}."
+    return ""
+
+
+def _is_stale(row: Mapping[str, Any], column: str) -> bool:
+    """Whether it was measured before a trim, split, join or manual crop."""
+    correction = correction_of(row)
+    return correction is not None and column in correction.stale

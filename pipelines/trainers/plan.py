@@ -11,30 +11,38 @@ from curation.clips.clip import Stretch
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import mask_between
-from curation.decisions.crop import masks_overlays
+from curation.decisions.repairs import masks_overlays
 from curation.fetch.content_credentials import SOURCE_TYPE
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.plural import plural
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
-from curation.scorers.transcript import words
+from curation.scorers.transcript import writing
 from curation.url_secrets import without_secrets
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.missing_captions import caption_command, missing_captions_note
 from pipelines.catalog.rows.corrected_times import delivered_columns
 from pipelines.export.kept import secrets_warning
-from pipelines.trainers import _framing, sizes
+from pipelines.trainers import sizes
 from pipelines.trainers._masks import Still, name_part, still_mask
-from pipelines.trainers._pauses import Speech, with_lengths_for_speech
 from pipelines.trainers._shared_sizes import NO_SHARED_SIZE as NO_SHARED_SIZE
 from pipelines.trainers._shared_sizes import TINY as TINY
 from pipelines.trainers._shared_sizes import TOO_SMALL as TOO_SMALL
-from pipelines.trainers._shared_sizes import Clips, Shape, Sizing
-from pipelines.trainers._size_costs import size_notes
+from pipelines.trainers._shared_sizes import Clips, Shape, Sizing, size_notes
 from pipelines.trainers._template import Piece, Template
 from pipelines.trainers.captions import Captioner
 from pipelines.trainers.kept import Kept, open_kept
-from pipelines.trainers.lengths import MOST, Lengths, choose, extend, kept, pack, placed
+from pipelines.trainers.lengths import (
+    MOST,
+    Lengths,
+    Speech,
+    choose,
+    extend,
+    kept,
+    pack,
+    placed,
+    with_lengths_for_speech,
+)
 from pipelines.trainers.sizes import Size
 from pipelines.trainers.target import AS_CUT, Bucket, Model
 
@@ -43,7 +51,7 @@ _COLUMNS = (
     *COLUMNS,
     *(f"caption_{kind}" for kind in (*CAPTIONS, "edited")),
 )
-_OPTIONAL_COLUMNS = (*_framing.COLUMNS, "loudness", "real_scale", *(f"caption_{kind}_model" for kind in CAPTIONS))
+_OPTIONAL_COLUMNS = (*sizes.COLUMNS, "loudness", "real_scale", *(f"caption_{kind}_model" for kind in CAPTIONS))
 NO_CAPTION = "no caption"
 MASKED = "masked, and this trainer does not read loss masks"
 DELETED = "deleted from this folder; --restore-deleted writes them again"
@@ -241,7 +249,7 @@ def plan(
     """
     exported = open_kept(dataset, decision)
     stored = exported.clips.columns
-    spoken = (*words.COLUMNS, words.EDITED) if model and model.makes_audio else ()
+    spoken = (*writing.COLUMNS, writing.EDITED) if model and model.makes_audio else ()
     columns = [name for name in (*_OPTIONAL_COLUMNS, SOURCE_TYPE, OPT_OUT, *spoken) if name in stored]
     rows = _rows(exported, split, [*columns, *(template.columns(stored) if template else ())])
     found = ExportPlan(model, notes=exported.warnings(), template=template, at_pauses=bool(known_lengths) or not known)
@@ -382,7 +390,7 @@ def _staying(sizing: Sizing, clips: list[tuple[dict[str, Any], str]]) -> dict[st
     for row, _ in clips:
         clip_id = row["clip_id"]
         if size := sizes_by_id.get(clip_id):
-            framed = _framing.framed(row["_delivery"], row, size)
+            framed = sizes.framed(row["_delivery"], row, size)
             stem = _repaired_stem(clip_id, framed) if framed.is_repaired else clip_id
             if sizing.placed.get(stem) == size:
                 found[clip_id] = size
@@ -403,7 +411,7 @@ def _add(found: ExportPlan, model: Model, clip: Planned, pieces: list[int], fram
     """Add a clip of so many frames, cut to these lengths."""
     row = clip.row
     if found.sizing is not None:
-        row = {**row, "_delivery": _framing.framed(row["_delivery"], row, clip.size)}
+        row = {**row, "_delivery": sizes.framed(row["_delivery"], row, clip.size)}
     if speech := _speech(found, row, model):
         stretches = speech.pieces(found.lengths)
         clip = replace(clip, mid_sentence=frozenset(filter(speech.is_cut, stretches)))

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from curation.scoring.clip_input import clip_input
+from curation.scoring.runner import clip_input
 from curation.scoring.scorer import Frames
 from curation.source import SourceSettings, SourceStage
 from curation.video import frames

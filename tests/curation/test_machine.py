@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from curation import machine, mounts
+from curation import machine
 
 pytestmark = pytest.mark.quick
 MIB = 2**20
@@ -24,7 +24,7 @@ def confine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Confine
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(f"{content}\n")
 
-    monkeypatch.setattr(mounts, "PROCESS", tmp_path)
+    monkeypatch.setattr(machine, "PROCESS", tmp_path)
     monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(64)), raising=False)
     machine._cpu_quota.cache_clear()
     yield write

@@ -20,7 +20,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from curation import gpu as _gpu
 from model._device import default_device
 from model.commands.trial import run_command
-from model.data.randomness import Streams
+from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.diffusion.loss import DiffusionLoss
 from model.families.svd.encode import Encoder

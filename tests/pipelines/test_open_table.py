@@ -17,7 +17,7 @@ from click.testing import CliRunner
 from curation.dataset.schema import Score
 from curation.decisions.matching import breaks
 from curation.decisions.rules import RulesError, parse_rule, parse_rules
-from pipelines.ablation.subsets import ablate
+from pipelines.ablation.draws import ablate
 from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision

@@ -6,8 +6,7 @@ from contextvars import copy_context
 import pytest
 
 from pipelines.catalog.tables.tasks import showing
-from workers.block_value import BlockValue
-from workers.tasks import using
+from workers.tasks import BlockValue, using
 
 
 @pytest.mark.parametrize("block", [showing, using, lambda method: using(lambda: None, method)])

@@ -5,20 +5,21 @@ tuning part of the benchmark of clean clips.
 """
 
 from dataclasses import replace
+from itertools import pairwise
 
+import cv2
 import numpy as np
 
 from curation.cuts.cascade import judge, verify
-from curation.cuts.cascade._bars import without_bars
 from curation.cuts.cascade._blends import blends
 from curation.cuts.cascade._extent import widened
 from curation.cuts.cascade._fades import with_fades
-from curation.cuts.cascade._held import new_frames
 from curation.cuts.cascade._jumps import jump_cuts
 from curation.cuts.cascade._passes import Content
 from curation.cuts.cascade._tracking import Tracks
 from curation.cuts.cascade.evidence import evidence
 from curation.cuts.cascade.judge import Transition
+from curation.cuts.pairs import HEIGHT, WIDTH, luma, plain_steps
 
 _SLOW_FPS = 6.0  # at this rate a dissolve of five seconds is as short as those that the networks were trained on
 _SLOW_FRAMES = 9  # at that rate; shorter transitions are left to the full rate
@@ -85,3 +86,67 @@ def _slow(thumbs: np.ndarray, rate_fps: float) -> list[Transition]:
         for each in verify.published().verified(few, proposed)
         for odds in [_SLOW_ODDS * each.probability]
     ]
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Thumbs without their bars. Bars make unrelated shots look alike, and hide how little contrast a dark scene has.
+
+_BLACK = 24  # luma
+_STEADY = 6  # grey levels by which a pixel of a coloured or patterned bar may change
+_MIN_SIDE = 0.25  # fraction of a side that the image takes at least; 16:9 inside 9:16 takes 0.32
+_MIN_AREA = 0.15  # fraction of the frame; less that moves is a subject before still scenery, not an image between bars
+
+
+def without_bars(thumbs: np.ndarray) -> np.ndarray:
+    """Thumbs (N, THUMB_BYTES), without the lines at the sides that stay black, or never change."""
+    brightest, darkest = luma(thumbs).max(0), luma(thumbs).min(0)
+    lit = (brightest > _BLACK) & (brightest - darkest > _STEADY)
+    rows, columns = _image(lit)
+    if lit[rows, columns].size < _MIN_AREA * lit.size:
+        rows, columns = _image(brightest > _BLACK)
+    if lit[rows, columns].shape == lit.shape:
+        return thumbs
+    chroma = thumbs[:, HEIGHT * WIDTH :].reshape(-1, HEIGHT // 2, WIDTH // 2)
+    half_rows, half_columns = (slice((each.start + 1) // 2, each.stop // 2) for each in (rows, columns))
+    planes = (
+        [cv2.resize(each, (WIDTH, HEIGHT)) for each in luma(thumbs)[:, rows, columns]],
+        [cv2.resize(each, (WIDTH // 2, HEIGHT // 2)) for each in chroma[:, half_rows, half_columns]],
+    )
+    return np.hstack([np.reshape(each, (len(thumbs), -1)) for each in planes])
+
+
+def _image(lit: np.ndarray) -> tuple[slice, slice]:
+    """Return the rows and columns between the bars, given the pixels that belong to no bar."""
+    return _inside(lit.mean(1) > 0.2), _inside(lit.mean(0) > 0.2)
+
+
+def _inside(lit: np.ndarray) -> slice:
+    """The lines between two bars of equal width, without the one on each side that is partly bar."""
+    bar = min(int(lit.argmax()), int(lit[::-1].argmax()))
+    if not bar or len(lit) - 2 * bar < _MIN_SIDE * len(lit):
+        return slice(0, len(lit))
+    return slice(bar + 1, len(lit) - bar - 1)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Frames that only hold the image before them, as in animation on twos or video that was stored at a higher rate.
+#
+# After a held frame the image takes a double step, which the networks mistake for a cut. So they do not see held
+# frames.
+
+_LONGEST_S = 0.17  # on fours; an image that stays longer may be a shot
+_NOISE = 1.5  # grey levels by which coding may change a held frame
+_HELD = 0.2  # the most that it changes, as a fraction of the steps before and after it
+_MAX_STEP = 55.0  # grey levels; beside a larger step the image may be a shot, as in a fast series of photos
+
+
+def new_frames(thumbs: np.ndarray, rate_fps: float) -> np.ndarray:
+    """Positions of the thumbs (N, THUMB_BYTES) that are not held."""
+    is_new = np.ones(len(thumbs), bool)
+    steps = plain_steps(thumbs) if len(thumbs) > 1 else np.zeros(0)
+    for before, after in pairwise(np.flatnonzero(steps > _NOISE).tolist()):
+        if 1 < after - before <= _LONGEST_S * rate_fps:
+            smaller, larger = sorted(steps[[before, after]])
+            is_held = steps[before + 1 : after].max() < _HELD * smaller and larger < _MAX_STEP
+            is_new[before + 2 : after + 1] = not is_held
+    return np.flatnonzero(is_new)

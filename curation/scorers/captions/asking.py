@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotScore
-from curation.scorers.captions.answers.written import Written
+from curation.scorers.captions.answers.check import Written
 
 MIN_SIDE_PX = 32
 _ASSUMED_FPS = 2.0

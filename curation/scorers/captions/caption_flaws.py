@@ -13,7 +13,7 @@
 `caption_flaw` of a clip is the worst of its captions', in this order, or `none`.
 """
 
-from curation.scorers.captions.answers.written import NONE, Written
+from curation.scorers.captions.answers.check import NONE, Written
 
 LABELS = (NONE, "refusal", "cut_off", "repeats", "too_short", "preamble", "nonsense", "language", "reasoning", "markup")
 """New ones come last, so that each label keeps its number."""

@@ -12,8 +12,7 @@ from typing import Any
 
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.captions import caption_flaws
-from curation.scorers.captions.answers.check import checked
-from curation.scorers.captions.answers.written import Written, worst
+from curation.scorers.captions.answers.check import Written, checked, worst
 from curation.scorers.captions.asking import Question, Result, TimedFrames
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scoring.scorer import ClipInput, Frames

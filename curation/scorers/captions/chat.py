@@ -27,9 +27,8 @@ from curation.scorers.captions import _json_answer, _media, _yes_no
 from curation.scorers.captions._attempts import Attempts
 from curation.scorers.captions._media import Part
 from curation.scorers.captions._settings import NO_VIDEO
-from curation.scorers.captions.answers.check import checked
+from curation.scorers.captions.answers.check import Written, checked
 from curation.scorers.captions.answers.retry import flaw_of, second_question
-from curation.scorers.captions.answers.written import Written
 from curation.scorers.captions.asking import Question, Result, TimedFrames
 from curation.scorers.captions.caption_flaws import with_answer
 from curation.scorers.captions.chat_api import PATIENCE_S, Answer, ChatClient, ChatServer

@@ -9,8 +9,7 @@ from typing import NamedTuple
 import cv2
 import numpy as np
 
-from curation.scorers.motion._background import stretch_of
-from curation.scorers.motion._corner_tracks import detail
+from curation.scorers.motion._background import detail, stretch_of
 from curation.scorers.motion.coarse_flow import FIELD_SHORT_SIDE_PX, PAIR_S
 
 _TRACKED_FPS = 15

@@ -11,7 +11,7 @@ from curation.scorers.base import BuiltIn
 from curation.scorers.motion.camera import LABELS
 from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput, Context
-from curation.weights.versions import with_hashes
+from curation.weights.registry import with_hashes
 
 FLOW_UNIT = "px of the 16-px field per 0.5 s"
 _FIT = (

@@ -14,7 +14,7 @@ from curation.errors import CannotDecode, CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import SOURCE, ClipInput, Context
-from curation.weights.versions import with_hashes
+from curation.weights.registry import with_hashes
 
 if TYPE_CHECKING:
     from curation.scorers.frames import ClipFrames

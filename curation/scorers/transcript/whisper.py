@@ -13,8 +13,7 @@ from numpy.typing import NDArray
 
 from curation.errors import CannotScore
 from curation.scorers.speech.silero import RATE
-from curation.scorers.transcript.words import WORD
-from curation.scorers.transcript.writing import Writing, are_close, script_of
+from curation.scorers.transcript.writing import WORD, Writing, are_close, script_of
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 

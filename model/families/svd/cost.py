@@ -15,20 +15,20 @@ from functools import lru_cache, partial
 from typing import Any
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils.flop_counter import FlopCounterMode
 
 from curation.weights.unfilled import Unfilled
-from model.families.svd.blocks import blocks_to_recompute, checkpoint_blocks
 from model.network.activation_memory import ActivationBytes, count_activations
-from model.network.key_layouts import is_temporal
+from model.network.attention import Attention, VideoTransformer
+from model.network.checkpoints import is_temporal
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks.camera_lora import TEMPORAL_ATTENTION
 from model.training.run_file.config import ComputeConfig
 from model.training.step.costs import MemoryEstimate, NetworkSizes, weight_memory
-from model.training.step.sharding import KEPT
+from model.training.step.sharding import KEPT, Blocks, recompute
 
 SMALL_CHANNELS, SMALL_PLACES = 64, 1024
 """Networks and batches up to this size (batch x frames x height x width) are run on the CPU to count their bytes."""
@@ -181,3 +181,45 @@ def estimate_memory(
         activations=counted.kept,
         recompute=counted.largest_recompute,
     )
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The parts of the video UNet that are recomputed, compiled and sharded.
+
+
+def blocks_of(network: VideoUNet, *, images_only: bool = False) -> Blocks:
+    """`images_only`: the temporal layers never run, so they are not sharded, and stay on the host."""
+    return Blocks(
+        units=network.fsdp_units(),
+        to_recompute=blocks_to_recompute(network),
+        unused={p for name, p in network.named_parameters() if images_only and is_temporal(name)},
+        is_random=False,
+        compile=network.compile_blocks,
+        suit_cpus=_suit_cpus,
+    )
+
+
+def checkpoint_blocks(network: VideoUNet, mode: str) -> None:
+    """Recompute residual blocks and transformers, spatial and temporal, in the backward pass."""
+    recompute(blocks_of(network), mode, None)
+
+
+def blocks_to_recompute(network: VideoUNet) -> list[nn.Module]:
+    """Return all blocks, the narrowest first: these free the most memory for the arithmetic that they cost again."""
+
+    def channels(block: Any) -> int:
+        norm = block.norm if isinstance(block, VideoTransformer) else block.spatial_res_block.norm2
+        return int(norm.num_channels)
+
+    return sorted((block for unit in network.fsdp_units() for block in unit), key=channels)
+
+
+def _suit_cpus(network: VideoUNet) -> None:
+    """Two kernels of PyTorch's CPU build are slow in bfloat16 (measured on one core of a Zen 4): the backward pass of
+    attention takes 2 to 4 times as long as in float32, that of group normalisation of channels-last tensors 15 times as
+    long as of contiguous ones."""
+    for module in network.modules():
+        if isinstance(module, Attention):
+            module.in_float32 = True
+        elif isinstance(module, nn.GroupNorm):
+            module.register_forward_pre_hook(lambda _module, args: tuple(x.contiguous() for x in args))

@@ -22,7 +22,7 @@ from model.conditioning.latents import KLAutoencoder
 from model.conditioning.motion import DEFAULT, UNSCORED_BUCKET, MotionBuckets
 from model.data.buckets import Bucket
 from model.data.latents import latent_mask, posterior
-from model.data.randomness import Purpose, Streams
+from model.data.order import Purpose, Streams
 from model.data.sample import TrainingSample, signed
 from model.diffusion.noise import LogNormal
 from model.tasks import image_to_video, interpolation, text_to_video

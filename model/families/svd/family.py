@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import json
 import math
+import shlex
 import zlib
 from collections.abc import Sequence
 from dataclasses import replace
@@ -20,14 +21,13 @@ from model.conditioning.latents import decode_video
 from model.conditioning.text import context_length_of, split_prompt
 from model.data.buckets import Bucket
 from model.data.faults import retry
-from model.data.randomness import Streams
+from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.preconditioning import Denoiser
-from model.families.svd.blocks import blocks_of
-from model.families.svd.cost import shape_of, step_flops
+from model.families.json_files import read_json
+from model.families.svd.cost import blocks_of, shape_of, step_flops
 from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder
-from model.families.svd.fine_tuning import fine_tuning, usage
 from model.families.svd.sampling import sample_like
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
 from model.families.svd.workload import Workload, adapted_layers, is_trained
@@ -35,14 +35,15 @@ from model.families.wan.directory import is_wan
 from model.families.wan.single_file import refuse_single_file
 from model.network.unet import VideoUNet
 from model.tasks.camera_lora import add_lora, save_lora
+from model.tasks.description import FILE, ModelDescription, published_image_to_video
 from model.tasks.description import FILE as DESCRIPTION
-from model.tasks.description import ModelDescription
 from model.tasks.lora_files import CONFIG_FILE, LoraError, read_lora
 from model.tasks.model_directory import write_files
 from model.tasks.video_model import VideoModel
 from model.training.family import Family, FineTuning
 from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
+from model.training.run_file.presets import preset
 from model.training.stage_data.samples import StageData, motion_map
 from model.training.step.adapters import Adapter, Adapters
 from model.training.step.sharding import Blocks
@@ -218,3 +219,63 @@ def batch_losses(loss: DiffusionLoss, denoiser: Denoiser, batch: EncodedBatch) -
     return loss(
         denoiser, batch.x0, batch.noise, batch.sigma, batch.conditioning, image_only=batch.image_only, mask=batch.mask
     )
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# How SVD is usually fine-tuned, and how the result is used.
+
+_SOURCE = "the paper (Stable Video Diffusion, Appendix D), and for a LoRA the examples of LyCORIS"
+_LORA, _LORA_LEARNING_RATE = LoraConfig(rank=32, alpha=32.0, all_layers=True), 2e-4
+"""The paper's LoRAs learn only motion. Those of LyCORIS are for Stable Diffusion, whose UNet is SVD's spatial half."""
+_ON_THE_HUB = {
+    "stabilityai/stable-video-diffusion-img2vid": 14,
+    "stabilityai/stable-video-diffusion-img2vid-xt": 25,
+    "stabilityai/stable-video-diffusion-img2vid-xt-1-1": 25,
+}
+"""With their frames."""
+_DOWNLOAD = ("--include", "*/*.json", "--include", "*/*model.safetensors")  # they hold each weight three times
+_PRESETS = {
+    "text_to_video": "text-to-video-576", "image_to_video": "image-to-video-576", "interpolation": "interpolation",
+    "orbit": "multi-view",
+}  # fmt: skip
+_LARGEST_SIZE_MULTIPLE = 64
+
+
+def fine_tuning(start: str) -> FineTuning | None:
+    """See `Family.fine_tuning`."""
+    about = _description(start)
+    if about is None:
+        return None
+    full = preset(_PRESETS[about.task])
+    stage = replace(
+        full, name="lora", frames=about.frames, height=about.height, width=about.width,
+        learning_rate=_LORA_LEARNING_RATE, lora=_LORA,
+    )  # fmt: skip
+    multiple = math.gcd(about.height, about.width, _LARGEST_SIZE_MULTIPLE)  # the model's own needs its weights
+    return FineTuning(stage, full.learning_rate, _SOURCE, multiple, download=_DOWNLOAD)
+
+
+def _description(start: str) -> ModelDescription | None:
+    path = Path(start)
+    if (path / FILE).is_file():
+        return ModelDescription.load(path)
+    if (path / "unet/config.json").is_file():
+        network = read_json(path / "unet/config.json")
+        is_video = network.get("_class_name") == "UNetSpatioTemporalConditionModel"
+        return published_image_to_video(network.get("num_frames", 25)) if is_video else None
+    if not path.exists() and start in _ON_THE_HUB:
+        return published_image_to_video(_ON_THE_HUB[start])
+    return None
+
+
+def usage(stage: StageConfig) -> str:
+    """See `Family.usage`."""
+    model = ["--model", "RESULT"] if stage.lora is None else ["--model", "BASE", "--lora", "RESULT"]
+    given = {"text_to_video": ["--prompt", "..."], "interpolation": ["--video", "clip.mp4"]}
+    command = ["clipmill", "sample", stage.task.replace("_", "-"), *model]
+    lines = [shlex.join([*command, *given.get(stage.task, ["--image", "photo.jpg"]), "-o", "video.mp4"])]
+    if stage.lora is not None:
+        lines.append(
+            "clipmill sample convert --lora RESULT ComfyUI/models/loras/mine.safetensors  # of the published size"
+        )
+    return "\n".join(["```sh", *lines, "```"])

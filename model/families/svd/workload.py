@@ -18,7 +18,7 @@ from model.data.buckets import sizes as bucket_sizes
 from model.families.json_files import read_json
 from model.families.svd.cost import Shape, estimate_memory, network_sizes, step_flops
 from model.families.svd.encode import frozen_parts
-from model.network.key_layouts import is_temporal
+from model.network.checkpoints import is_temporal
 from model.network.unet import UNetConfig, VideoUNet
 from model.network.unet_config import DIFFUSERS_CLASS
 from model.tasks.camera_lora import ALL_LAYERS, TEMPORAL_ATTENTION

@@ -9,8 +9,7 @@ from typing import Any
 
 from model.errors import ModelDirectoryError
 from model.families.json_files import read_json
-from model.families.wan._clip_shape import ClipShape
-from model.families.wan.published import T2V_SMALL, TI2V, Published, built_like
+from model.families.wan.published import T2V_SMALL, TI2V, ClipShape, Published, built_like
 
 INDEX = "model_index.json"
 FRAMES_PER_LATENT = 4

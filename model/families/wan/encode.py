@@ -13,7 +13,7 @@ from torch import Tensor
 from model._device import to_device
 from model.data.buckets import Bucket
 from model.data.latents import latent_mask
-from model.data.randomness import Purpose, Streams
+from model.data.order import Purpose, Streams
 from model.data.sample import TrainingSample, signed
 from model.families.wan._first_frame import condition_channels, condition_latents
 from model.families.wan.autoencoder import WanAutoencoder

@@ -18,7 +18,6 @@ from curation.weights.unfilled import Unfilled
 from model.errors import SamplingError
 from model.families.json_files import read_json
 from model.families.wan import _files
-from model.families.wan._clip_shape import ClipShape
 from model.families.wan._first_frame import ImageEncoder
 from model.families.wan.autoencoder import WanAutoencoder
 from model.families.wan.directory import (
@@ -31,7 +30,7 @@ from model.families.wan.directory import (
 )
 from model.families.wan.lora import expert_of, merge_lora
 from model.families.wan.prompts import Prompts
-from model.families.wan.published import built_like
+from model.families.wan.published import ClipShape, built_like
 from model.training.run_file.config import Expert, Task
 from model.video_io import to_bytes
 

@@ -5,12 +5,53 @@ The settings are those of the repositories Wan-Video/Wan2.1 and Wan-Video/Wan2.2
 
 from __future__ import annotations
 
+import json
+import math
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
 from typing import Any
 
-from model.families.wan._clip_shape import ClipShape
+from curation.stored_records import DamagedRecord, parse_record
+from model.errors import ModelDirectoryError
 from model.training.run_file.config import Task
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The videos that a model or a LoRA was trained on, as a file beside its weights.
+
+_FILE = "clip_shape.json"
+
+
+@dataclass(frozen=True)
+class ClipShape:
+    """The videos that a model was last trained on."""
+
+    frames: int
+    height: int
+    width: int
+    fps: float
+
+    def save(self, folder: Path) -> None:
+        (folder / _FILE).write_text(json.dumps(asdict(self), indent=1) + "\n")
+
+    @classmethod
+    def load(cls, folder: Path) -> ClipShape | None:
+        """Return what the trainer has noted beside a model or a LoRA, if it has."""
+        path = folder / _FILE
+        try:
+            return parse_record(cls, path.read_bytes(), path) if path.is_file() else None
+        except DamagedRecord as error:
+            raise ModelDirectoryError(f"{error}; restore it, or delete it") from error
+
+    def with_aspect(self, aspect: float, multiple: int) -> ClipShape:
+        """Return the shape of about the same area whose width over its height is `aspect`."""
+        area = self.height * self.width
+        height = max(1, round(math.sqrt(area / aspect) / multiple)) * multiple
+        width = max(1, round(math.sqrt(area * aspect) / multiple)) * multiple
+        return replace(self, height=height, width=width)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
 
 NEGATIVE_PROMPT = (
     "色调艳丽，过曝，静态，细节模糊不清，字幕，风格，作品，画作，画面，静止，整体发灰，最差质量，低质量，"

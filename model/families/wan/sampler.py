@@ -13,10 +13,9 @@ import torch
 from torch import Tensor
 
 from model.errors import SamplingError
-from model.families.wan._clip_shape import ClipShape
 from model.families.wan.directory import published_like, size_multiple_of, usual_shape
 from model.families.wan.model import WanModel
-from model.families.wan.published import SamplerSettings
+from model.families.wan.published import ClipShape, SamplerSettings
 from model.video_io import read_image
 
 

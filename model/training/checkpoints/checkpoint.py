@@ -7,13 +7,16 @@ ranks. There is no state of data or random numbers to save: both are functions o
 from __future__ import annotations
 
 import logging
+import os
+import secrets
 import shutil
+import tempfile
 import threading
 import time
 import zlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -24,10 +27,10 @@ from torch import Tensor
 from torch.distributed.checkpoint.api import CheckpointException
 from torch.distributed.tensor import DTensor
 
-from model.data.faults import is_passing
-from model.training._first_rank import on_any_rank, on_first_rank
-from model.training._groups import checkpoint_group, shared_mesh
-from model.training._output import Folder
+from curation.dataset.storage import Storage
+from model.data.faults import is_passing, retry
+from model.training._groups import checkpoint_group, on_any_rank, on_first_rank, shared_mesh
+from model.training._output import Folder, file_sizes, remove_empty_folders, remove_files
 from model.training.checkpoints._tensor_files import TensorReader, TensorWriter
 from model.training.checkpoints.manifest import (
     CheckpointProblem,
@@ -40,7 +43,7 @@ from model.training.checkpoints.manifest import (
     set_aside,
     steps_in,
 )
-from model.training.output_lock import Replaced
+from model.training.output_lock import Replaced, confirm_current
 from model.training.step.ema import local
 
 log = logging.getLogger("clipmill.train")
@@ -295,3 +298,60 @@ def _may_pass(error: BaseException) -> bool:
 
 def _first_line(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}".strip().splitlines()[0]  # torch's own go on with a stack
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Put a finished local folder in its place, on a disk, a mounted bucket or a store, without renaming a folder.
+
+
+@contextmanager
+def scratch_for(destination: Folder) -> Iterator[Path]:
+    """Provide an empty folder: beside `destination` if files can be hard-linked from there, and else in TMPDIR."""
+    if not isinstance(destination, Path) or not _has_hard_links(destination.parent):
+        with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:
+            yield Path(scratch)
+        return
+    leftovers = list(destination.parent.glob(f".{destination.name}.partial*"))
+    confirm_current()
+    for leftover in leftovers:
+        shutil.rmtree(leftover, ignore_errors=True)
+    beside = destination.with_name(f".{destination.name}.partial-{secrets.token_hex(4)}")
+    beside.mkdir()
+    try:
+        yield beside
+    finally:
+        shutil.rmtree(beside, ignore_errors=True)
+
+
+def _has_hard_links(folder: Path) -> bool:
+    """A mounted bucket has none, and may not take the renames and random writes by which weights are saved."""
+    folder.mkdir(parents=True, exist_ok=True)
+    with tempfile.NamedTemporaryFile(prefix=".tmp-", dir=folder) as probe:
+        try:
+            os.link(probe.name, f"{probe.name}.link")
+        except OSError:
+            return False
+        os.unlink(f"{probe.name}.link")
+    return True
+
+
+def publish(source: Path, destination: Folder, *, last: str) -> None:
+    """Replace the files in `destination` by those in `source`.
+
+    Args:
+        last: a file without which the folder cannot be loaded. It is removed first and written last.
+    """
+    storage = Storage(str(destination))
+
+    def replace_all() -> None:
+        for name in sorted(file_sizes(destination), key=lambda name: name != last):
+            remove_files(destination, [name])
+        remove_empty_folders(destination)
+        for name in sorted(file_sizes(source), key=lambda name: name == last):
+            confirm_current()
+            try:
+                storage.create_from(name, source / name)  # never over a file of a later attempt
+            except FileExistsError as error:
+                raise OSError(f"{storage.url(name)} was written by a late request") from error
+
+    retry(replace_all, f"writing {destination}")

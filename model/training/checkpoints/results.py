@@ -17,6 +17,7 @@ from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import retry
 from model.data.shards import DataError
 from model.training._output import Folder, file_sizes, is_there, local_copy, node_copy, read_file, write_file
+from model.training.checkpoints.checkpoint import publish
 from model.training.checkpoints.manifest import (
     RETUNED,
     STARTED_FROM,
@@ -26,7 +27,6 @@ from model.training.checkpoints.manifest import (
     newest_manifest,
 )
 from model.training.checkpoints.model_files import KEPT_MODEL, weight_settings
-from model.training.checkpoints.publish import publish
 from model.training.family import family_class
 from model.training.run_file.config import StageConfig, TrainConfig
 

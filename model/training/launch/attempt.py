@@ -18,8 +18,7 @@ import torch
 import torch.distributed as dist
 
 from curation.plural import plural
-from model.training._first_rank import on_first_rank
-from model.training._groups import Ranks
+from model.training._groups import Ranks, on_first_rank
 from model.training.launch import failures, torchrun
 from model.training.launch.failures import Interrupted, RankLost
 from model.training.launch.history import Fault, History, Position, Record, leave_fault

@@ -8,7 +8,7 @@ import torch
 import torch.distributed as dist
 
 from model.data.sample import TrainingSample
-from model.training._first_rank import gather_rows
+from model.training._groups import gather_rows
 
 
 class BatchClip(NamedTuple):

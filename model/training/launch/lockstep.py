@@ -19,8 +19,7 @@ import torch.distributed as dist
 
 from model.data.sample import TrainingSample
 from model.data.shards import DataError
-from model.training._first_rank import on_any_rank, share_rows
-from model.training._groups import Ranks
+from model.training._groups import Ranks, on_any_rank, share_rows
 from model.training.launch.batch_clips import BatchClip, gather_clips, packed_clips
 from model.training.launch.failures import RankLost, is_permanent
 from model.training.launch.stalls import LOADING, StallWatch

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import logging
 import os
+import resource
+import socket
 import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import timedelta
+from pathlib import Path
 
 import torch
 import torch.distributed as dist
 
 from model._device import default_device
 from model.training._groups import Ranks, forget_groups
-from model.training.launch._rdma import allow_locked_memory
 from model.training.launch.gloo import allow_many_sockets, listen_for_ranks
 from model.training.launch.ports import check_ports
 from model.training.launch.torchrun import fresh_prefix, is_under_torchrun
@@ -80,3 +83,30 @@ def _join(backend: str) -> None:
         listen_for_ranks(store, rank, world, os.environ["MASTER_ADDR"])
         check_ports(store, rank, world)
     dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=_TIMEOUT)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# NCCL locks the memory that InfiniBand and RoCE read. Under a low limit it fails, and does not fall back to TCP.
+
+log = logging.getLogger("clipmill.train")
+_DEVICES = Path("/dev/infiniband")
+_AMPLE_BYTES = 2**30  # far above the defaults of systemd and of containers, which are 8 MiB or less
+
+
+def allow_locked_memory() -> None:
+    """Raise the limit as far as this process may, and warn if that is too low for the host's RDMA device.
+
+    It is no refusal, because a process with CAP_IPC_LOCK is exempt from the limit.
+    """
+    if not _DEVICES.is_dir() or os.environ.get("NCCL_IB_DISABLE") == "1":
+        return
+    _, most = resource.getrlimit(resource.RLIMIT_MEMLOCK)
+    resource.setrlimit(resource.RLIMIT_MEMLOCK, (most, most))
+    is_low = most != resource.RLIM_INFINITY and most < _AMPLE_BYTES
+    if is_low and os.environ.get("LOCAL_RANK", "0") == "0":
+        log.warning(
+            "%s has an RDMA device, but allows only %d KiB of locked memory, so NCCL may fail to register memory. "
+            "Set LimitMEMLOCK=infinity for the service that starts the ranks (Docker: --ulimit memlock=-1), "
+            "or NCCL_IB_DISABLE=1 to use TCP",
+            socket.gethostname(), most // 1024,
+        )  # fmt: skip

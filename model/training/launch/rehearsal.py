@@ -18,8 +18,7 @@ import torch.distributed as dist
 
 from model.data.buckets import Bucket
 from model.training._groups import Ranks
-from model.training.launch.compiler_faults import unwrapped
-from model.training.launch.failures import CompilerFailed
+from model.training.launch.failures import CompilerFailed, unwrapped
 from model.training.step.layout import Layout
 from model.training.step.passes import Passes
 

@@ -1,14 +1,23 @@
 """Ray Train's torch backend with our settings. Ray's helper processes load it too, so it does not import the run."""
 
+import logging
+import os
+import traceback
 from contextlib import ExitStack
-from typing import Any
+from typing import Any, NamedTuple
 
 from ray.train.torch import TorchConfig
 from ray.util import get_node_ip_address
 
+from model.training.launch.failures import Interrupted, is_expected, is_permanent
 from model.training.launch.gloo import allow_many_sockets, listen_at
 from model.training.launch.ports import Blocked, Endpoint, PortProbe, raise_if_blocked
 from model.training.launch.signals import StopRequest, stop_on_signal
+from model.training.output_lock import RUN_ID
+from model.training.ray_launch._ray_mailbox import Link, Stopped
+from model.training.run import run
+from model.training.run_file.config_file import parse_config
+from model.training.tools.measure import measure_into_output
 
 worker_stop = StopRequest()  # a worker is a process, and serves one attempt
 _for_life = ExitStack()
@@ -59,3 +68,46 @@ def _close_port() -> None:
 def _listen_for_signals() -> None:
     """This runs in a worker's main thread, which the run itself does not."""
     _for_life.enter_context(stop_on_signal(worker_stop))
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What a Ray Train worker runs.
+
+log = logging.getLogger("clipmill.train")
+
+
+class PermanentError(Exception):
+    """Wraps an error that every restart would raise again."""
+
+
+class RankOrder(NamedTuple):
+    """What a worker needs to know. `text` is the run file."""
+
+    text: str
+    cpu: bool
+    launch: str
+    retries: int
+    link: Link
+    measures: bool = False
+
+
+def run_rank(order: RankOrder) -> None:
+    os.environ[RUN_ID] = order.launch
+    worker_stop.before_exit = lambda last_words: order.link.post(Stopped(last_words, has_exited=True))
+    with order.link.opened(worker_stop):
+        try:
+            config = parse_config(order.text)
+            # A worker that was given no GPU may still see those of its node.
+            if order.measures:
+                measure_into_output(config, cpu=order.cpu)
+            else:
+                on_progress = order.link.post_progress
+                run(config, cpu=order.cpu, retries=order.retries, stop=worker_stop, on_progress=on_progress)
+        except Interrupted as error:
+            order.link.post(Stopped(str(error)))
+        except Exception as error:
+            if is_permanent(error):
+                raise PermanentError(error) from None
+            if not is_expected(error):
+                log.error("%s", "".join(traceback.format_exception(error)))
+            raise

@@ -23,9 +23,12 @@ import ray
 from pyarrow.fs import FSSpecHandler, PyFileSystem
 from ray.train import FailureConfig, RunConfig, ScalingConfig, WorkerGroupError
 from ray.train.torch import TorchTrainer
+from ray.train.v2._internal.constants import ENV_VARS_TO_PROPAGATE
+from torch._inductor.runtime.cache_dir_utils import default_cache_dir
 
 from curation.cluster.view import has_unnoticed_loss, live_nodes, pinned_to, this_node
 from curation.dataset.storage import Storage
+from curation.environment import in_environment
 from curation.fetch.location import file_system
 from curation.plural import plural
 from model.data.faults import is_passing
@@ -37,11 +40,9 @@ from model.training.launch.ports import HostUnreachable
 from model.training.launch.ranks import backend_for
 from model.training.launch.signals import StopRequest
 from model.training.output_lock import RUN_ID
-from model.training.ray_launch._ray_backend import NodeAddressConfig
-from model.training.ray_launch._ray_environment import forwarded_variables
+from model.training.ray_launch._ray_backend import NodeAddressConfig, PermanentError, RankOrder, run_rank
 from model.training.ray_launch._ray_mailbox import Arrival, Line, Link, Mailbox, Stopped
 from model.training.ray_launch._ray_nodes import Placement, Room
-from model.training.ray_launch._ray_rank import PermanentError, RankOrder, run_rank
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import render
 
@@ -348,3 +349,31 @@ def _ray_log() -> Iterator[io.StringIO]:
 def _amount(number: float, resource: str) -> str:
     """Ray's resources may be fractions."""
     return plural(1, resource) if number == 1 else f"{number:g} {resource}s"
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The command's variables that its processes get on Ray. They otherwise have only those of their node.
+
+_PREFIXES = ("NCCL_", "TORCH_NCCL_", "TORCHINDUCTOR_")
+_CACHE = "TORCHINDUCTOR_CACHE_DIR"
+_ADDRESS = "RAY_ADDRESS"
+
+
+def forwarded_variables() -> dict[str, str]:
+    """Return the settings of NCCL and of the compiler, without those that describe only this host."""
+    variables = {name: value for name, value in os.environ.items() if name.startswith(_PREFIXES)}
+    variables.pop("NCCL_HOSTID", None)
+    if variables.get(_CACHE) == default_cache_dir():  # importing torch's compiler has set it, and not the user
+        del variables[_CACHE]
+    return variables
+
+
+@contextmanager
+def naming_the_cluster() -> Iterator[None]:
+    """Give Ray Train's actors their cluster's address.
+
+    Without it, one of them asks the newest Ray on its machine for the run, and ends the ranks if that is another.
+    """
+    ENV_VARS_TO_PROPAGATE.add(_ADDRESS)
+    with in_environment(_ADDRESS, ray.get_runtime_context().gcs_address):
+        yield

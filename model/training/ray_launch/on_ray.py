@@ -10,6 +10,7 @@ import signal
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from typing import Any
 
 from curation.cluster.connection import ClusterError, cluster, is_running_here, local_cpus
@@ -17,8 +18,9 @@ from curation.cluster.nodes import RayNode
 from curation.plural import plural
 from model.training._output import output_folder, read_file
 from model.training.launch.signals import StopRequest, stop_on_signal
-from model.training.run_file.config import TrainConfig
+from model.training.run_file.config import TrainConfig, auto_keys, data_of
 from model.training.run_file.config_file import ConfigError
+from model.training.step.layout import AT_MOST_WORKERS, decoders_for
 
 log = logging.getLogger("clipmill.train")
 _MOST_GPUS = "clipmill_most_gpus"  # the resource in which the head declares the autoscaler's limit
@@ -55,9 +57,7 @@ def ray_train(
         import ray
 
         from curation.cluster.view import live_nodes
-        from model.training.ray_launch._ray_cores import with_cores
-        from model.training.ray_launch._ray_driver import Driver
-        from model.training.ray_launch._ray_environment import naming_the_cluster
+        from model.training.ray_launch._ray_driver import Driver, naming_the_cluster
 
         if gpus is None:
             resources = ray.cluster_resources()
@@ -71,7 +71,6 @@ def ray_train(
 
 def cores_of_a_rank(config: TrainConfig, nodes: Sequence[RayNode], workers: int, *, gpus: bool) -> int:
     """Return the cores that `ray_train` would ask for on these nodes, for each of at most so many workers."""
-    from model.training.ray_launch._ray_cores import with_cores
 
     return with_cores(config, nodes, workers, gpus=gpus)[1]
 
@@ -125,3 +124,34 @@ def _enough_gpus(present: int, workers: int, most: int = 0) -> bool:
     elif not available:
         log.warning("training on CPUs, as the cluster has no GPU. If its autoscaler can start some, pass --gpus")
     return max(present, most) >= workers
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The cores that a rank asks Ray for: its own, and one for each decoding process.
+
+_UNSEEN_NODE_CORES = 8  # for each GPU of a node that the autoscaler has yet to start; nearly all have as many
+
+
+def with_cores(config: TrainConfig, nodes: Sequence[RayNode], ranks: int, *, gpus: bool) -> tuple[TrainConfig, int]:
+    """Return the run with `data.workers` fitted to the nodes if it was `auto`, and the cores of each rank.
+
+    A rank asks for no more than the nodes can give to all, or it would wait for ever.
+    """
+    room = _cores_per_gpu(nodes) if gpus else _cores_per_rank(nodes, ranks)
+    if gpus and "workers" in auto_keys(config):
+        auto = tuple(AT_MOST_WORKERS if key == "workers" else key for key in config.auto)
+        config = replace(config, data=replace(config.data, workers=decoders_for(room)), auto=auto)
+    decoders = max(data_of(config.data, stage).workers for stage in config.stages)
+    return config, max(1, min(room, 1 + decoders))
+
+
+def _cores_per_gpu(nodes: Sequence[RayNode]) -> int:
+    """One core of each node stays free, for whatever else runs there."""
+    return min((int((node.cpus - 1) // node.gpus) for node in nodes if node.gpus), default=_UNSEEN_NODE_CORES)
+
+
+def _cores_per_rank(nodes: Sequence[RayNode], ranks: int) -> int:
+    cores = 1
+    while sum(node.cpus // (cores + 1) for node in nodes) >= ranks:
+        cores += 1
+    return cores

@@ -19,7 +19,7 @@ import torch
 import torch.distributed as dist
 
 from model.data.dataset import ClipDataset, Source
-from model.data.randomness import Purpose, Streams, ordinal_of
+from model.data.order import Purpose, Streams, ordinal_of
 from model.data.sample import TrainingSample
 from model.data.selection import Selection
 from model.data.shards import DataError, SampleError

@@ -2,22 +2,78 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import logging
+import math
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+import numpy as np
+import torch
+
 from curation.dataset.storage import Storage
 from curation.runs.curves import Curves
-from curation.runs.files import METRICS, batches_file
+from curation.runs.files import BATCHES, METRICS, batches_file
+from curation.url_secrets import without_secrets
 from model.training._output import Folder, log_folder, upload_logs
 from model.training.launch.attempt import Attempt
+from model.training.launch.batch_clips import BatchClip
 from model.training.launch.lockstep import StepResult
 from model.training.output_lock import check_current
-from model.training.reports.batches import BatchLog
-from model.training.reports.metrics import Metrics
+from model.training.reports.metrics import Metrics, MetricsFile
 from model.training.reports.weights_and_biases import WandbLog, wandb_log
 from model.training.run_file.config import StageConfig, TrainConfig
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Which clips each step trained on, and their losses: `STAGE/batches/FIRST_STEP.jsonl`, one line a step.
+#
+# The order of the samples could be computed again, but not after a bad sample was replaced or the data has changed.
+
+
+class BatchLog:
+    """Writes these files below a local folder. A step that is taken again replaces its line and those after it."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder, self._name = folder, ""
+        self._file: MetricsFile | None = None
+
+    def append(self, step: int, clips: Sequence[BatchClip], losses: np.ndarray, sigmas: np.ndarray) -> None:
+        if self._file is None or self._name != batches_file(step):
+            self.close()
+            self._name = batches_file(step)
+            with suppress(OSError):  # on a full disk, the file says so and the run continues
+                (self._folder / BATCHES).mkdir(exist_ok=True)
+            self._file = MetricsFile(self._folder / self._name, step - 1)
+        shards = {shard: number for number, shard in enumerate(dict.fromkeys(clip.shard for clip in clips))}
+        line = {
+            "step": step,
+            "key": [clip.key for clip in clips],
+            "loss": _rounded(losses),
+            "sigma": _rounded(sigmas),
+            "start_s": [round(clip.start_s, 3) for clip in clips],
+            "shard": [shards[clip.shard] for clip in clips],
+            "shards": [without_secrets(shard) for shard in shards],
+        }
+        self._file.append(line)
+
+    def remove_complete(self) -> None:
+        """Delete the files that get no more lines, once they are uploaded."""
+        for path in self._folder.glob(f"{BATCHES}/*.jsonl"):
+            if self._file is not None and path != self._folder / self._name:
+                path.unlink()
+
+    def close(self) -> None:
+        if self._file is not None:
+            self._file.close()
+
+
+def _rounded(values: np.ndarray) -> list[float | None]:
+    """JSON has no number for what is not finite."""
+    return [float(f"{value:.4g}") if math.isfinite(value) else None for value in values.tolist()]
+
+
+# ----------------------------------------------------------------------------------------------------------------------
 
 CACHE_EVERY = 10_000
 """Steps from which a checkpoint renews the cache of the curves. The run's page parses that many lines in 40 ms."""
@@ -89,3 +145,24 @@ def stage_log(
         closing(BatchLog(local)) as batches,
     ):
         yield StageLog(attempt, metrics, batches, wandb, local, folder)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A trace of one step by torch's profiler, which https://ui.perfetto.dev shows.
+
+log = logging.getLogger("clipmill.train")
+
+
+@contextmanager
+def traced(folder: Folder, step: int) -> Iterator[None]:
+    """Record the block, on the CPU and the GPU, into the stage's `traces/`."""
+    with torch.profiler.profile() as profile:
+        yield
+    name = f"step-{step:08d}.json.gz"
+    try:
+        with log_folder(folder / "traces") as local:
+            profile.export_chrome_trace(str(local / name))
+    except OSError as error:  # no reason to stop training
+        log.warning("the trace of step %d could not be written: %s", step, error)
+    else:
+        log.info("the trace of step %d is in %s", step, folder / "traces" / name)

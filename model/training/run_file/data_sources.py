@@ -10,8 +10,7 @@ from functools import cache
 from typing import NamedTuple
 
 from curation.dataset.versions import FOLDER, Versions
-from curation.fetch.braces import expand_braces
-from curation.fetch.location import local_path
+from curation.fetch.location import expand_braces, local_path
 from model.data.faults import is_passing
 from model.data.input_storage import InputStorage
 from model.data.shards import DataError

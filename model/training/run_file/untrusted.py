@@ -10,10 +10,8 @@ from dataclasses import dataclass, fields, is_dataclass, replace
 from itertools import islice
 from typing import Any, Literal
 
-from curation.fetch.allowed_weights import check_weight_files
-from curation.fetch.braces import expand_braces
-from curation.fetch.input_policy import Forbidden, InputPolicy, from_environment
-from curation.fetch.location import is_web, local_path, with_lower_scheme
+from curation.fetch.input_policy import Forbidden, InputPolicy, check_weight_files, from_environment
+from curation.fetch.location import expand_braces, is_web, local_path, with_lower_scheme
 from model.data.shards import ShardError, find_shards
 from model.training.run_file.config import FAMILIES, TrainConfig
 from model.training.run_file.config_file import ConfigError

@@ -16,13 +16,11 @@ from curation.plural import agreeing, plural
 from model.conditioning.motion import DEFAULT, UNSCORED_BUCKET, MotionBuckets
 from model.data._splits import held_out_folders
 from model.data.buckets import Bucket, sizes
-from model.data.captions import advice
 from model.data.dataset import ClipDataset, Source
-from model.data.order import BatchPlan, EpochOrder, MixedOrder
+from model.data.order import BatchPlan, EpochOrder, MixedOrder, Streams
 from model.data.overlap import second_copies, stale_latents
 from model.data.photos import is_photo_folder, photo_notes
-from model.data.randomness import Streams
-from model.data.selection import ONE_FRAME, Selection, Wanted, select
+from model.data.selection import ONE_FRAME, Selection, Wanted, advice, select
 from model.data.shards import DataError, find_shards, folder_of
 from model.data.table import SampleTable
 from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, data_of

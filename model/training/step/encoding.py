@@ -15,7 +15,7 @@ from torch import Tensor
 
 from model._device import to_device
 from model.data.buckets import Bucket
-from model.data.randomness import Purpose, Streams
+from model.data.order import Purpose, Streams
 from model.data.sample import TrainingSample, signed
 from model.data.transfer import Preparation
 from model.training.run_file.config import StageConfig

@@ -13,8 +13,7 @@ import torch
 
 from curation.plural import plural
 from model.training.reports.feeding import ways_to_feed
-from model.training.step.hardware import Hardware
-from model.training.step.layout import ASSUMED_MFU, LEAST_MICRO_STEP_S, Layout
+from model.training.step.layout import ASSUMED_MFU, LEAST_MICRO_STEP_S, Hardware, Layout
 from model.training.tools.compiled_gradients import GradientDifference
 
 _NOTABLE = 0.15  # of a step, from which a part other than the network is the bottleneck

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import os
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
 from itertools import count
@@ -17,18 +17,19 @@ import yaml
 
 from curation.dataset.storage import Storage
 from curation.dataset.trigger_word import has_trigger, with_placeholder_filled
+from curation.plural import agreeing, plural
 from model.data._splits import held_out_folders
 from model.data.buckets import nearest_size, sizes
 from model.data.photos import is_photo_folder
+from model.data.selection import fits
 from model.data.shards import ShardError, find_shards
 from model.data.table import SampleTable
 from model.training.checkpoints.results import trained_as
-from model.training.family import FineTuning, family_class
-from model.training.run_file.config import FAMILIES, DataConfig, StageConfig, Task
+from model.training.family import Family, FineTuning, family_class
+from model.training.run_file.config import FAMILIES, DataConfig, Expert, StageConfig, Task
 from model.training.run_file.config_file import ConfigError, parse_config
 from model.training.run_file.data_sources import redirected_data
-from model.training.tools._expert_stages import lora_stages
-from model.training.tools._lengths import with_lengths
+from model.training.step.adapters import Adapters
 from model.training.tools.recipe import (
     _PARTS,
     Recipe,
@@ -289,3 +290,104 @@ def _unused(folder: str) -> str:
 
 def _block(values: dict[str, Any]) -> list[str]:
     return yaml.safe_dump(values, sort_keys=False, default_flow_style=False, width=math.inf).splitlines()
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The stages of `train recipe --from`: one for each expert, each with the LoRA that it starts from.
+
+
+def lora_stages(
+    family: type[Family], usual: FineTuning, loras: Sequence[str], expert: str | None, *, all_weights: bool
+) -> Callable[[StageConfig], list[StageConfig]]:
+    """Check the choices, and return what turns the fitted stage into the run's stages. Raises ConfigError."""
+    if all_weights and (loras or usual.experts):
+        why = f"{loras[0]} is a LoRA" if loras else "a model with two experts trains only as LoRAs"
+        raise ConfigError(f"--all-weights: {why}; leave this option out")
+    experts: list[Expert | None] = [each for each in usual.experts if expert in (None, each, each.replace("_", "-"))]
+    if expert is not None and not experts:
+        raise ConfigError(f"--expert {expert}: this model has {' and '.join(usual.experts) or 'only one network'}")
+    read = {path: _read(family, path) for path in loras}
+    starts = {each: _start_of(each, read) for each in experts or [None]}
+
+    def stages_of(stage: StageConfig) -> list[StageConfig]:
+        stages = []
+        for each, start in starts.items():
+            own = stage if each is None else replace(stage, name=each.replace("_", "-"), expert=each)
+            if start and stage.lora is not None:
+                rank = read[start].rank
+                own = replace(own, lora=replace(stage.lora, rank=rank, alpha=float(rank), start=start))
+            stages.append(own)
+        return stages
+
+    return stages_of
+
+
+def _read(family: type[Family], path: str) -> Adapters:
+    try:
+        return family.read_lora(Path(path))
+    except ValueError as error:
+        raise ConfigError(f"--lora: {error}") from error
+
+
+def _start_of(expert: Expert | None, loras: dict[str, Adapters]) -> str:
+    """A LoRA that does not say which expert it is for serves both."""
+    paths = [path for path, adapters in loras.items() if expert is None or adapters.expert in (expert, None)]
+    if len(paths) > 1:
+        way_out = "put high_noise or low_noise into their names" if expert else "give one"
+        raise ConfigError(f"--lora: a stage starts from one LoRA, not from {' and '.join(paths)}; {way_out}")
+    return paths[0] if paths else ""
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The few lengths at which a fine-tuning recipe trains, chosen from the clips.
+
+_MOST_LENGTHS = 4  # each is a shape of its own, with its own batches
+_LEAST_GAIN = 0.01  # of all clips, for a further length
+_SLOWER = 0.9  # of the model's rate; below it, more than every tenth frame is a repeated one
+
+
+def with_lengths(
+    stage: StageConfig, table: SampleTable, notes: list[str], *, frame_step: int, resample: bool
+) -> StageConfig:
+    """Return the stage with the lengths that keep most of each clip, up to its `frames`. Changes are added to `notes`.
+
+    Args:
+        frame_step, resample: as the model's `FineTuning.frame_step` and `Family.resamples`.
+    """
+    clips = _distinct(table, "length", ("frames", "rate_fps"))
+    longest = np.zeros(len(clips["count"]), np.int64)
+    for frames in range(1 + frame_step, stage.frames + 1, frame_step):
+        longest[fits(clips["frames"], clips["rate_fps"], frames, stage.fps, resample=resample)] = frames
+    counts = clips["count"] * (longest > 0)
+    if not counts.any():  # photos alone keep the model's length for their validation videos
+        return stage
+
+    if resample and (slow := int(counts[clips["rate_fps"] < _SLOWER * stage.fps[0]].sum())):
+        are = f"{plural(slow, 'clip')} {agreeing(slow, 'are')}"
+        notes.append(f"{stage.name}: {are} slower than {stage.fps[0]:g} fps, so frames are repeated, which may stutter")
+    frames, *shorter = _best_lengths(longest[counts > 0], counts[counts > 0])
+    if frames < stage.frames or shorter:
+        too_short = counts[longest < stage.frames].sum() / counts.sum()
+        chosen = f"frames: {frames}" + (f", frame_buckets: {shorter}" if shorter else "")
+        notes.append(f"{stage.name}: {chosen}, since {too_short:.0%} of the clips are too short for {stage.frames}")
+    return replace(stage, frames=frames, frame_buckets=(*shorter, *stage.frame_buckets))
+
+
+def _best_lengths(longest: np.ndarray, counts: np.ndarray) -> list[int]:
+    """Add one length after the other, each the one that gains most. Returns them in descending order.
+
+    A clip counts with the fraction of its own longest length that it trains at.
+    """
+    chosen: list[int] = []
+    taken = np.zeros(len(longest))
+    while len(chosen) < _MOST_LENGTHS:
+        gains = {}
+        for length in np.unique(longest).tolist():
+            more = np.where(length <= longest, np.maximum(0, length - taken), 0)
+            gains[length] = np.average(more / longest, weights=counts)
+        best = max(gains, key=gains.__getitem__)
+        if chosen and gains[best] < _LEAST_GAIN:
+            break
+        chosen.append(best)
+        taken = np.where(best <= longest, np.maximum(taken, best), taken)
+    return sorted(chosen, reverse=True)

@@ -33,7 +33,7 @@ from model.training.reports.metrics import peak_memory
 from model.training.run import prepare
 from model.training.run_file.config import TrainConfig, data_of
 from model.training.stage import StageTrainer
-from model.training.step.hardware import Hardware
+from model.training.step.layout import Hardware
 from model.training.tools.bottleneck import Links, Measurement, StageTimes, describe_machines
 from model.training.tools.compiled_gradients import compare_gradients
 

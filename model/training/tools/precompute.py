@@ -34,9 +34,9 @@ from curation.plural import agreeing, plural
 from model._device import default_device
 from model.data.dataset import ClipDataset
 from model.data.latents import autoencoder_hash, latent_mask, pack_latents, posterior
+from model.data.order import Streams, ordinal_of
 from model.data.origins import datasets_of, latents_note
 from model.data.overlap import CLIP_DIGEST, clip_digest, video_of
-from model.data.randomness import Streams, ordinal_of
 from model.data.sample import signed
 from model.data.selection import Selection
 from model.data.shards import (

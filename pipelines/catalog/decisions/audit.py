@@ -17,13 +17,12 @@ import pyarrow.compute as pc
 
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.decisions.clip_ids import ODD, id_numbers
-from curation.decisions.crop import limit_of, masks_overlays
 from curation.decisions.reasons import DROPPED_BY_HAND, OCCASIONAL
+from curation.decisions.repairs import limit_of, masks_overlays
 from curation.stored_records import parse_record
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions._parts import DecisionPart
 from pipelines.catalog.decisions.files import decision_parts, read_decision, saved_name
-from pipelines.catalog.decisions.interval import estimate
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
 from pipelines.catalog.rows.journal import AUDIT, CORRECTING, Change, Edits, counted
 from pipelines.catalog.tables.tasks import over_parts
@@ -182,3 +181,38 @@ def _is_right(clip: Drawn) -> bool:
 
 def _estimated(clips: Sequence[Drawn]) -> dict[str, Any] | None:
     return estimate(list(map(_is_right, clips)), [each.video for each in clips])._asdict() if clips else None
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A fraction with its 95 % interval, from a sample in which the clips of one video are similar.
+#
+# It is the Clopper-Pearson interval at the effective sample size: the number of independent clips that would give the
+# variance that is seen between the videos.
+
+_TAIL = 0.025
+
+
+class Estimate(NamedTuple):
+    """The fraction of right verdicts, the ends of its interval, and the size of the sample."""
+
+    fraction: float
+    low: float
+    high: float
+    clips: int
+    videos: int
+
+
+def estimate(is_right: Sequence[bool], videos: Sequence[str]) -> Estimate:
+    """Return the estimate from at least one answer, each with its clip's video."""
+    from scipy.special import betaincinv  # slow to import, and most reports have no audit
+
+    clips, fraction = len(is_right), float(np.mean(is_right))
+    residuals = np.bincount(np.unique(videos, return_inverse=True)[1], np.asarray(is_right) - fraction)
+    count, effective = len(residuals), float(clips)
+    if count > 1 and residuals.any():
+        variance = count / (count - 1) * (residuals**2).sum() / clips**2
+        effective = min(effective, fraction * (1 - fraction) / variance)
+    right, wrong = effective * fraction, effective * (1 - fraction)
+    low = betaincinv(right, wrong + 1, _TAIL) if right else 0.0
+    high = betaincinv(right + 1, wrong, 1 - _TAIL) if wrong else 1.0
+    return Estimate(fraction, float(low), float(high), clips, count)

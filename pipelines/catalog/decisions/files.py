@@ -19,6 +19,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from fractions import Fraction
 from functools import partial
 from typing import Any
 
@@ -29,22 +30,22 @@ import yaml
 from curation.data_files import read_yaml
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.schema import BY_HAND
-from curation.dataset.video_identity import VIDEO_COLUMNS
+from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.decisions import decide as decisions
 from curation.decisions import presets
 from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, merged
 from curation.decisions.reasons import Bound, judged_score, read_for
 from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
+from curation.decisions.sampling_rules import SPLIT
 from curation.decisions.score_table import text
-from curation.decisions.split import COLUMN
+from curation.decisions.split import COLUMN, SPLITS, sides
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, VERSION, PartedRows, fraction_of, write_parts
 from pipelines.catalog.decisions._parts import DecisionPart as DecisionPart
 from pipelines.catalog.decisions._parts import write_unsaved as write_unsaved
-from pipelines.catalog.decisions.splits import with_split
 from pipelines.catalog.rows.parts import is_large
-from pipelines.catalog.tables.local_files import local_file
+from pipelines.catalog.tables.spill import local_file
 from pipelines.catalog.transaction import transaction
 
 _RECORD = b"clipmill_decision"  # key of the Parquet file's metadata
@@ -288,3 +289,19 @@ def write_parquet(
                 writer.write_batch(batch)
         file.flush()  # a full disk is to be noticed while what was there still is
         ready()
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A decision's train and validation splits, as its files and messages have them.
+
+
+def splits_of(decision: dict[str, Any]) -> tuple[str, ...]:
+    """The names of its splits; none for a decision without the rule."""
+    return SPLITS if SPLIT in decision["rules"] else ()
+
+
+def with_split(batches: Iterable[pa.RecordBatch], fraction: Fraction) -> Iterator[pa.RecordBatch]:
+    """Rows of a decision with the column `split` in place of those that name the video."""
+    for batch in batches:
+        others = [name for name in batch.schema.names if name not in VIDEO_COLUMNS]
+        yield batch.select(others).append_column(COLUMN, sides(video_ids(batch), fraction))

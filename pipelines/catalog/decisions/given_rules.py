@@ -14,7 +14,7 @@ from curation.dataset.schema import BY_HAND
 from curation.decisions import presets
 from curation.decisions.by_part import Scores
 from curation.decisions.choices import choices_of, with_changes
-from curation.decisions.masking import OVERLAYS
+from curation.decisions.repairs import OVERLAYS
 from curation.decisions.rules import EXTENDS, NO_MASKS, Rules, RulesError, is_decision, parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import names, read_decision, saved_name

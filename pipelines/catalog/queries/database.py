@@ -16,12 +16,10 @@ import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.decisions.score_table import text
-from curation.decisions.source_table import open_sources
+from curation.decisions.score_table import open_sources, text
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.stamps import readable
-from pipelines.catalog.tables.local_files import current_source_files
-from pipelines.catalog.tables.spill import spilling
+from pipelines.catalog.tables.spill import current_source_files, spilling
 
 
 class _Spilled:

@@ -19,7 +19,7 @@ from curation.decisions.score_table import connect, view_clips
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.rows.parts import ClipPart
-from pipelines.catalog.tables.local_files import local_file
+from pipelines.catalog.tables.spill import local_file
 
 _COPIES: dict[tuple[int, str], deque[tempfile.TemporaryDirectory[str]]] = {}
 """By process and dataset, the folders of its latest snapshots. They outlast these, because a connection can."""

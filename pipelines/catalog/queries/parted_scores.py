@@ -16,8 +16,7 @@ from curation.dataset.schema import CLIPS, Score
 from curation.dataset.store_cache import SMALL_BYTES, as_listed
 from curation.decisions.by_part import EMBEDDINGS, Scores
 from curation.decisions.clip_set import ClipSet
-from curation.decisions.part_scores import PartScores, score_of
-from curation.decisions.results import digest_of
+from curation.decisions.part_scores import PartScores, digest_of, score_of
 from pipelines.catalog.dataset import Dataset, DatasetError, is_segment
 from pipelines.catalog.decisions.sets import read_set
 from pipelines.catalog.queries.database import Database

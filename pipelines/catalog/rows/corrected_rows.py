@@ -22,7 +22,7 @@ from curation.dataset.extra_columns import conformed
 from curation.dataset.segment import PRUNED
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import SCORED_ON
-from curation.scoring.dependencies import columns_of
+from curation.scoring.plan import columns_of
 from curation.stored_records import parse_record
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.corrected_columns import fitting, read_column_values
@@ -30,7 +30,7 @@ from pipelines.catalog.rows.corrected_overlays import in_stored_frame, marked_co
 from pipelines.catalog.rows.corrected_scores import read_scores
 from pipelines.catalog.rows.corrected_times import retimed_repairs, retimed_speech, source_frames
 from pipelines.catalog.rows.journal import CROP, FOOTAGE, JUDGED_CROP, OVERLAY, SUBJECT, Edits
-from pipelines.catalog.tables.lookup import rows_of_clips
+from pipelines.catalog.tables.read import rows_of_clips
 
 JOINED = "joined"
 _OF_STORED_CLIP = {"fingerprint", "copy_signature", "near_duplicate", "scan", "caption_source"}

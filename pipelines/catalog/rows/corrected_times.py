@@ -8,7 +8,7 @@ from typing import Any
 
 from curation.clips.clean_range import CleanRange, clean_range, range_columns
 from curation.clips.delivery import Delivery
-from curation.scorers.transcript.words import EDITED, words_between
+from curation.scorers.transcript.writing import EDITED, words_between
 
 Row = Mapping[str, Any]
 _FRAMES_PER_FILM_FRAME = 5 / 4  # of a telecined source

@@ -24,7 +24,7 @@ from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.segment import parquet_bytes
 from curation.scorers.captions.kinds import EDITED
-from curation.scorers.transcript import words
+from curation.scorers.transcript import writing
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows import corrected_columns, corrected_scores
 from pipelines.catalog.transaction import transaction
@@ -174,7 +174,7 @@ class Edits:
 
     def transcripts(self) -> pa.Table:
         """`clip_id` and `transcript_edited` of the edited clips."""
-        return self._table(TRANSCRIPT, words.EDITED)
+        return self._table(TRANSCRIPT, writing.EDITED)
 
     def _table(self, field: str, column: str) -> pa.Table:
         (edited,) = self.values(field)
@@ -201,7 +201,7 @@ class Edits:
         tags = self.tags()
         return [
             row
-            | {EDITED: self.value(CAPTION, row["clip_id"]), words.EDITED: self.value(TRANSCRIPT, row["clip_id"])}
+            | {EDITED: self.value(CAPTION, row["clip_id"]), writing.EDITED: self.value(TRANSCRIPT, row["clip_id"])}
             | {TAGS: [tag for tag in tags if self.value(TAG + tag, row["clip_id"]) is not None]}
             for row in rows
         ]

@@ -32,7 +32,7 @@ from curation.dataset.footers import FOOTERS
 from curation.dataset.memory_cache import MemoryCache
 from curation.dataset.storage import Storage
 from curation.decisions.clip_set import ClipSet
-from curation.decisions.results import Call, Missing, Results, digest_of
+from curation.decisions.part_scores import Call, Missing, Results, digest_of
 
 _FOLDER = "cache/decisions"
 _INSTALLS = "cache/installs"

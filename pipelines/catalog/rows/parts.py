@@ -19,13 +19,12 @@ import pyarrow.compute as pc
 from curation.dataset.column_reader import check_version, open_columns
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import as_listed
-from curation.decisions.score_table import connect
-from curation.decisions.source_table import open_sources
+from curation.decisions.score_table import connect, open_sources
 from pipelines.catalog.dataset import Dataset, is_compacted, is_segment
 from pipelines.catalog.rows.corrected_rows import CorrectedRows, Row
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.tables.local_files import current_source_files
 from pipelines.catalog.tables.read import read_batches
+from pipelines.catalog.tables.spill import current_source_files
 from pipelines.catalog.tables.tasks import over_parts
 
 SMALL_FILES = 8

@@ -9,9 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from curation.dataset.attempts import PREFIX
-from curation.dataset.file_lock import shares_locks
-from curation.dataset.lease import Held
-from curation.dataset.owner import owned
+from curation.dataset.owner import Held, owned, shares_locks
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh
 from pipelines.catalog.dataset import DatasetError

@@ -7,8 +7,7 @@ from operator import length_hint
 from typing import Any, TypeVar
 
 from curation.decisions.score_columns import THREADS
-from workers.block_value import BlockValue
-from workers.tasks import each
+from workers.tasks import BlockValue, each
 
 _WIDE_TASK_BYTES = 1536 << 20  # with the worker's own process; see tests/benchmarks/large_datasets/changes.py
 _WIDE_THREADS = min(2, THREADS)  # more would take one process beyond 2 GiB

@@ -10,7 +10,7 @@ from typing import Any
 from curation.dataset.schema import Score
 from curation.decisions.by_part import Scores
 from curation.decisions.columns import BUILT_IN
-from curation.decisions.masking import OVERLAYS
+from curation.decisions.repairs import OVERLAYS
 from curation.decisions.sampling_rules import BALANCE
 from curation.fetch.member import file_name
 from curation.scoring.column import Words

@@ -22,8 +22,8 @@ from curation.decisions.rules import RulesError
 from curation.fetch.location import local_uri
 from curation.fetch.store_urls import distinct
 from curation.plural import plural
+from curation.weights.registry import have_one_scale
 from curation.weights.retired import mixed_version
-from curation.weights.versions import have_one_scale
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.stamps import table_files
 from pipelines.catalog.tables.change import Change
@@ -32,10 +32,9 @@ from pipelines.catalog.tables.spill import enough_room
 from pipelines.catalog.tables.unfinished import JOB, MERGE
 from pipelines.catalog.words.formatting import some_of
 from pipelines.changes.merging import _additions
-from pipelines.changes.merging._choices import PartChoices
+from pipelines.changes.merging._choices import PartChoices, PartRules
 from pipelines.changes.merging._clips import StagedClips, stage_clips
 from pipelines.changes.merging._members import Member, open_members, reading
-from pipelines.changes.merging._rules import PartRules
 from pipelines.changes.merging._sources import MergedSources
 from pipelines.changes.own_media import copying_media
 from pipelines.changes.removal.remove import remove_only_here

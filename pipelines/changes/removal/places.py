@@ -39,7 +39,7 @@ from pipelines.spec import SpecError
 from pipelines.spec.changes import resolve
 from pipelines.store.commit import compact
 from pipelines.store.duplicates import near_duplicates_of
-from pipelines.store.lookups import RowsByFile
+from pipelines.store.unscored import RowsByFile
 
 _Find = Callable[[Takedown], Iterable[Trace]]
 

@@ -31,8 +31,7 @@ from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from pipelines.catalog.words.formatting import clip_count
 from pipelines.changes.removal.media import Show, key, members
-from pipelines.export.shards.layout import GROUPS, OWN_DIGEST, SOURCES
-from pipelines.export.shards.summary import write_summary
+from pipelines.export.shards.layout import GROUPS, OWN_DIGEST, SOURCES, write_summary
 
 _ASIDE = ".removing"
 _MEMBERS = ("mp4", "json", "txt")

@@ -18,16 +18,16 @@ from curation.dataset.segment import PRUNED
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.decisions.columns import filterable, is_joined
 from curation.errors import CannotDecode
-from curation.scorers.transcript import words
+from curation.scorers.transcript import writing
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.rows.corrected_rows import read_footage
 from pipelines.catalog.rows.journal import FOOTAGE, Edits
-from pipelines.catalog.tables.lookup import rows_of_clips, rows_of_videos
 from pipelines.catalog.tables.media import clip_media, frame_times
+from pipelines.catalog.tables.read import rows_of_clips, rows_of_videos
 from pipelines.choices.footage.cuts import Layout
 from pipelines.choices.footage.rule import Row
 
-_COLUMNS = (*VIDEO_COLUMNS, *PART, *words.COLUMNS, "source_uri", "time_base", "frames", "width", "height")
+_COLUMNS = (*VIDEO_COLUMNS, *PART, *writing.COLUMNS, "source_uri", "time_base", "frames", "width", "height")
 _BARS = ("picture_area", "crop_left", "crop_top", "crop_right", "crop_bottom")
 _SUBJECT_FPS, _SUBJECT_PX = 2, 288  # the frames of the search for overlays
 

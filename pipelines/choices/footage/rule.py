@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from curation.scorers.transcript.words import EDITED, words_between
+from curation.scorers.transcript.writing import EDITED, words_between
 from pipelines.catalog.rows.journal import CONCEPT, TRANSCRIPT, YES
 from pipelines.choices.footage.spans import Span, united, without
 

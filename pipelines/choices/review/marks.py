@@ -5,10 +5,13 @@ that a dataset that grows repeats little work. Applying or dismissing a mark is 
 a person draws.
 """
 
+import base64
+import json
 import shlex
 from array import array
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from typing import Any, NamedTuple
@@ -17,7 +20,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.clips.mask import stored_mask
+from curation.clips.correction import CORRECTION, PART
+from curation.clips.mask import MASKED_FROM, OVERLAY_BOXES, stored_mask
+from curation.decisions.clip_ids import id_numbers
 from curation.errors import CannotDecode
 from curation.machine import cpu_count
 from curation.plural import plural
@@ -25,19 +30,157 @@ from curation.scorers.overlays.agencies import Detail
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.recurring import Example, Template, detail_of, learn_templates
 from curation.scorers.overlays.scorer import Overlays
+from curation.stored_records import parse_record
 from curation.video.clip_frames import sample_luma
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.outputs import removals, write_unless_removed
 from pipelines.catalog.rows.corrected_overlays import Sides, is_centred_in, mark_sides
 from pipelines.catalog.rows.journal import OVERLAY, YES, Change, Edits
+from pipelines.catalog.rows.parts import ClipPart, clip_parts
 from pipelines.catalog.tables.media import clip_media
+from pipelines.catalog.tables.spill import insert, spilling
+from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.transaction import open_for_reading
-from pipelines.choices.review._mark_cache import FILE, MarkCache, numbers_of, read_cache, write_cache
-from pipelines.choices.review._searched_clips import INSIDE_BARS, TIMES_S, SearchedClips
 from pipelines.choices.video_choices import choose_overlay
 from workers.tasks import each
 
+# ----------------------------------------------------------------------------------------------------------------------
+# The one clip of each video that is searched for recurring marks. Its row is read only when it is needed.
+
 Row = Mapping[str, Any]
+
+INSIDE_BARS = ("crop_left", "crop_top", "crop_right", "crop_bottom")
+TIMES_S = np.array([0, 0.5, 1, 1.5])
+"""The times of the frames that are searched."""
+
+_COLUMNS = ["clip_id", *PART, *INSIDE_BARS, CORRECTION, OVERLAY_BOXES, "crop_area_model"]
+_COLUMNS += ["source_id", "source_uri", "duration_s", "rate_fps"]
+_BEST_FIRST = "is_drawn DESC, duration_s DESC, clip_id"
+_CANDIDATES = """
+    CREATE TABLE candidates (
+        clip_id VARCHAR, source_id VARCHAR, duration_s DOUBLE, number UBIGINT, is_drawn BOOL, has_box BOOL, part INTEGER
+    )
+"""
+_CHOSEN = f"""
+    CREATE TABLE chosen AS FROM candidates
+    QUALIFY rank() OVER (PARTITION BY source_id ORDER BY {_BEST_FIRST}) = 1 ORDER BY part;
+    DROP TABLE candidates
+"""
+
+
+class SearchedClips:
+    """Of the clips of a video that were searched for overlays, one with a drawn box, or else the longest.
+
+    Attributes:
+        numbers: their `id_numbers`, by which they are named here.
+    """
+
+    def __init__(self, dataset: Dataset, drawn: Collection[str]) -> None:
+        self._parts, self._con = clip_parts(dataset), spilling()
+        self._con.execute(_CANDIDATES)
+        found = over_parts(_candidates, self._parts, pa.array(drawn, pa.string()), step="reading overlays")
+        for index, candidates in enumerate(found):
+            insert(self._con, "candidates", candidates, part=index)
+        self._con.execute(_CHOSEN)
+        chosen = self._con.execute("SELECT number, part FROM chosen").fetchnumpy()
+        self.numbers = np.asarray(chosen["number"])
+        self._starts = np.searchsorted(np.asarray(chosen["part"]), np.arange(len(self._parts) + 1))
+
+    def examples(self, most: int) -> list[Row]:
+        """Return clips with an overlay that lasts through the searched frames, the drawn and the longest first."""
+        sql = f"SELECT clip_id, number FROM chosen WHERE has_box ORDER BY {_BEST_FIRST} LIMIT {most}"
+        best = self._con.sql(sql).to_arrow_table()
+        rows = {row["clip_id"]: row for row in self.rows(best["number"].to_numpy())}
+        return [rows[clip_id] for clip_id in best["clip_id"].to_pylist() if clip_id in rows]
+
+    def rows(self, numbers: np.ndarray) -> Iterator[Row]:
+        """Yield the rows of those that have one of these numbers."""
+        is_wanted = np.isin(self.numbers, numbers)
+        for part, start, end in zip(self._parts, self._starts, self._starts[1:], strict=False):
+            wanted = self.numbers[start:end][is_wanted[start:end]]
+            for clips in part.batches(_COLUMNS) if len(wanted) else ():
+                yield from clips.filter(np.isin(id_numbers(clips["clip_id"]), wanted)).to_pylist()
+
+
+def _candidates(part: ClipPart, drawn: pa.Array) -> pa.Table:
+    clips = part.read(["clip_id", "source_id", "duration_s", "crop_left", OVERLAY_BOXES])
+    clips = clips.filter(pc.and_(clips[OVERLAY_BOXES].is_valid(), clips["crop_left"].is_valid()))
+    lists = clips[OVERLAY_BOXES].combine_chunks()
+    boxes = {name: np.asarray(lists.flatten().field(name), float) for name in ("probability", "start_s", "end_s")}
+    lasts = (boxes["probability"] >= MASKED_FROM) & (boxes["start_s"] == 0) & (boxes["end_s"] >= TIMES_S[-1])
+    columns = {name: clips[name] for name in ("clip_id", "source_id", "duration_s")}
+    columns["number"] = id_numbers(clips["clip_id"])
+    columns["is_drawn"] = pc.is_in(clips["clip_id"], drawn)
+    columns["has_box"] = np.isin(np.arange(len(clips)), np.asarray(lists.value_parent_indices())[lasts])
+    return pa.table(columns)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+
+# ----------------------------------------------------------------------------------------------------------------------
+# `cache/marks.json`: the templates of recurring marks and where they were found. No video is searched twice.
+
+FILE = "cache/marks.json"
+
+
+def numbers_of(clip_ids: Iterable[str]) -> np.ndarray:
+    """Return the numbers that stand for these clips, 8 bytes each."""
+    return id_numbers(pa.chunked_array([list(clip_ids)], pa.string()))
+
+
+@dataclass
+class MarkCache:
+    """The result of a search. Clips are given by `numbers_of`.
+
+    Attributes:
+        examples: the clips that the templates may have been learned from.
+        showing: for each template, the clips that show it.
+    """
+
+    searched: np.ndarray = field(default_factory=partial(numbers_of, ()))
+    examples: np.ndarray = field(default_factory=partial(numbers_of, ()))
+    templates: list[Template] = field(default_factory=list)
+    showing: list[np.ndarray] = field(default_factory=list)
+
+
+def read_cache(dataset: Dataset) -> MarkCache:
+    """Return an empty cache if the file is missing or damaged. Raises NewerFormat."""
+    try:
+        saved = parse_record(dict, dataset.storage.read(FILE), dataset.storage.url(FILE))
+        templates = [
+            Template(np.array(detail, np.float32), Box(*box), tuple(shape), scenes)
+            for detail, box, shape, scenes in saved["templates"]
+        ]
+        examples = _decoded(saved["examples" if "examples" in saved else "searched"])
+        return MarkCache(_decoded(saved["searched"]), examples, templates, list(map(_decoded, saved["showing"])))
+    except (FileNotFoundError, ValueError, KeyError, TypeError):
+        return MarkCache()
+
+
+def write_cache(dataset: Dataset, cache: MarkCache) -> None:
+    """Store the cache. A read-only dataset is searched each time."""
+    saved = {
+        "searched": _encoded(cache.searched),
+        "examples": _encoded(cache.examples),
+        "templates": [each._replace(detail=each.detail.astype(int).tolist()) for each in cache.templates],
+        "showing": list(map(_encoded, cache.showing)),
+    }
+    with suppress(PermissionError):
+        dataset.storage.write(FILE, json.dumps(saved, separators=(",", ":")).encode())
+
+
+def _encoded(numbers: np.ndarray) -> str:
+    return base64.b64encode(numbers.astype("<u8").tobytes()).decode()
+
+
+def _decoded(saved: str | list[str]) -> np.ndarray:
+    """Releases up to 0.7 listed whole ids."""
+    return numbers_of(saved) if isinstance(saved, list) else np.frombuffer(base64.b64decode(saved), "<u8")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+
+
 Show = Callable[[int, int], None]
 """Is told how many videos have been searched, and how many are to be."""
 

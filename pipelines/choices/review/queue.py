@@ -16,7 +16,7 @@ from curation.decisions.clip_ids import with_ids
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.columns import WITHOUT_COLUMN, Column
 from curation.decisions.decide import Marked, judge
-from curation.decisions.part_scores import PartScores
+from curation.decisions.part_scores import PartScores, digest_of
 from curation.decisions.reasons import (
     Bound,
     Reason,
@@ -29,7 +29,6 @@ from curation.decisions.reasons import (
     pruned_clips,
     remembered,
 )
-from curation.decisions.results import digest_of
 from curation.decisions.videos import video_numbers
 from pipelines.catalog.rows.journal import REVIEWED, Change, Edits
 from pipelines.choices.review.doubt import Doubts, Evidence, doubts_in

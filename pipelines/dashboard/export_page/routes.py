@@ -16,27 +16,28 @@ from curation.dataset.storage import Storage
 from curation.errors import CannotDecode
 from curation.scorers.captions.kinds import CAPTIONS
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.words.formatting import clip_count, count
 from pipelines.dashboard._archive import tar_of
 from pipelines.dashboard._browse_routes import _check_may_change
-from pipelines.dashboard._offers import offer
-from pipelines.dashboard._opened import FAULTS, opened_dataset
-from pipelines.dashboard._outdated import outdated_notice
+from pipelines.dashboard._job_notice import outdated_notice
+from pipelines.dashboard._task import Task
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.export_page import _left_out
+from pipelines.dashboard.export_page import _preview
 from pipelines.dashboard.export_page._choices import Choices, command
 from pipelines.dashboard.export_page._preview import Preview, TooLarge
-from pipelines.dashboard.export_page._writing import Writing
 from pipelines.dashboard.files import check_parts
 from pipelines.dashboard.navigation import navigation
-from pipelines.dashboard.page import head
+from pipelines.dashboard.page import head, offer
 from pipelines.dashboard.proxy import is_at_this_machine
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.registry import FAULTS, Registry, opened_dataset
 from pipelines.dashboard.static_files import static_link
 from pipelines.report import figures
 from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.drop import Dropped, drop_piece, restore_piece
 from pipelines.trainers.plan import NO_CAPTION, NoCaptions
 from pipelines.trainers.portable import PortableExport
+from pipelines.trainers.run import export_plan
+from pipelines.trainers.write import Written
 
 _TILES = 48  # at a time
 _KEPT_PREVIEWS = 4
@@ -132,7 +133,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             previews[name, key] = found
             while len(previews) > _KEPT_PREVIEWS:
                 previews.popitem(last=False)
-        left_out = {"groups": _left_out.groups(found.plan), "trimmed_s": _left_out.trimmed_s(found.plan)}
+        left_out = {"groups": _preview.groups(found.plan), "trimmed_s": _preview.trimmed_s(found.plan)}
         return {
             "key": key,
             "summary": part("summary", name, choices.decision, preview=found, **left_out),
@@ -224,3 +225,37 @@ def _trainers() -> dict[str, dict[str, Any]]:
         name: {"models": [""] * each.as_cut + [model.name for model in each.models], "batchSize": each.batch_size}
         for name, each in sorted(TRAINERS.items())
     }
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# An export for a trainer that the page has started.
+
+
+class Writing(Task):
+    """Writes a previewed plan."""
+
+    def __init__(self, preview: Preview) -> None:
+        self._preview = preview
+        super().__init__(len(preview.plan.clips))
+
+    def _work(self) -> dict[str, Any]:
+        preview = self._preview
+        return self._outcome(export_plan(preview.dataset, preview.order, preview.plan, preview.folder, self._note))
+
+    def _outcome(self, written: Written) -> dict[str, Any]:
+        folder = self._preview.folder
+        sentences = [f"{folder} holds {_files(written.written + written.there)} of this dataset."]
+        if written.removed:
+            sentences.append(f"Removed {_files(written.removed)} of the earlier export: delete the trainer's cache.")
+        if unread := len(written.left_out) - len(self._preview.plan.left_out):
+            sentences.append(f"{clip_count(unread)} could not be read: see left-out.csv.")
+        if written.uncaptioned:
+            sentences.append(f"The captioner failed on {_files(written.uncaptioned)}, which keep their captions.")
+        sentences += [f"The file that you changed is now {name}." for name in written.set_aside]
+        sentences += [f"Your caption {name} fits no video now and is not used." for name in written.captions_unused]
+        step = TRAINERS[self._preview.order.trainer].next_step(folder)
+        return {"message": " ".join(sentences), "failed": bool(unread), "next": step}
+
+
+def _files(number: int) -> str:
+    return f"{count(number)} video file{'s' if number != 1 else ''}"

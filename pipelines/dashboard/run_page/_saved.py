@@ -6,8 +6,7 @@ from typing import NamedTuple
 
 from fastapi.responses import StreamingResponse
 
-from curation.runs.files import SAMPLES
-from curation.runs.steps import saved_steps, step_folder
+from curation.runs.files import SAMPLES, saved_steps, step_folder
 from curation.runs.videos import Video, files_by_step, read_videos
 from pipelines.dashboard._archive import all_files, tar_of
 from pipelines.dashboard.run_page._charts import Columns

@@ -5,7 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from curation.dataset import lease
+from curation.dataset import owner
 from curation.runs.curves import whole_lines
 from curation.runs.files import METRICS
 from pipelines.catalog.words.formatting import clock, count
@@ -122,7 +122,7 @@ def _judge_running(run: RunFolder, status: Status, attempt: dict[str, Any]) -> N
 def _lease_renewed_at(run: RunFolder) -> float:
     """On a store, only the lease changes between checkpoints."""
     with suppress(OSError):
-        return run.storage.modified_at(lease.NAME)
+        return run.storage.modified_at(owner.NAME)
     return 0.0
 
 

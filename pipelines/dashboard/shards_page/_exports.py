@@ -10,13 +10,12 @@ import pyarrow.parquet as pq
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.shard_listing import FILE, Listing, entries, inside
 from curation.dataset.versions import Versions
-from curation.decisions.crop import repairs_of
+from curation.decisions.repairs import repairs_of
 from curation.decisions.rules import read_share
 from curation.decisions.sampling_rules import SPLIT
 from curation.decisions.split import VALIDATION
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import names, read_decision, read_rows
-from pipelines.catalog.decisions.splits import splits_of
+from pipelines.catalog.decisions.files import names, read_decision, read_rows, splits_of
 from pipelines.catalog.rows.journal import Change
 from pipelines.catalog.words.formatting import clip_count, count
 from pipelines.export.shards.named_versions import VersionUse, list_versions

@@ -1,16 +1,20 @@
 """What the page does in the background: writing shards, and keeping their version."""
 
-from typing import Any
+from fractions import Fraction
+from typing import Any, NamedTuple
 
 from curation.advice import split_advice
 from curation.dataset.shard_listing import entries
 from curation.dataset.versions import Versions
+from curation.decisions import split
+from curation.decisions.decide import judge
+from curation.decisions.rules import Rule
+from curation.decisions.sampling_rules import SPLIT
 from pipelines.catalog.words.formatting import clip_count
-from pipelines.dashboard._offers import offer
-from pipelines.dashboard._task import Task
+from pipelines.dashboard._task import Export, Task, exported_words
 from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.export_dialog import Export, exported_words
-from pipelines.dashboard.shards_page._held_out import hold_out
+from pipelines.dashboard.page import offer
+from pipelines.dashboard.view import View, read_view
 from pipelines.export.shards.named_versions import keep_version
 
 
@@ -69,3 +73,32 @@ class Keeping(Task):
             "message": f"Version {hold.version} is kept as {hold.name}, with {clip_count(hold.clips)}.",
             "failed": False,
         }
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The validation split that the form for a run gives a decision that has none.
+
+_FRACTION, _MOST_VIDEOS = 0.1, 100  # a run measures only a few clips of them
+
+
+class Proposal(NamedTuple):
+    """How many of a decision's videos to hold out. It is none if it has a split, or only one video."""
+
+    held_out: int
+    videos: int
+
+
+def proposal(data: OpenDataset, view: View) -> Proposal:
+    scores = data.refresh()
+    kept = judge(scores, data.bounds(view.rules, view.recorded)).kept
+    videos = int(split.counts(scores, Fraction(0), kept)[split.TRAIN]["sources"])
+    if view.rule(SPLIT) is not None or videos < 2:
+        return Proposal(0, videos)
+    return Proposal(min(max(1, round(_FRACTION * videos)), _MOST_VIDEOS), videos)
+
+
+def hold_out(data: OpenDataset, decision: str) -> None:
+    """Save the decision with the proposed split, as Balance would."""
+    view = read_view(data, {"decision": decision})
+    if videos := proposal(data, view).held_out:
+        data.save(view.with_rule(Rule(SPLIT, videos=videos)).rules, decision, view.recorded)

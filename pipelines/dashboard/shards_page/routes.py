@@ -18,17 +18,15 @@ from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.words.formatting import size
 from pipelines.dashboard._archive import all_files, tar_of
 from pipelines.dashboard._browse_routes import _check_may_change
-from pipelines.dashboard._opened import opened_dataset
-from pipelines.dashboard._outdated import outdated_notice
+from pipelines.dashboard._job_notice import outdated_notice
 from pipelines.dashboard._task import Task
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.navigation import navigation
 from pipelines.dashboard.page import head
-from pipelines.dashboard.registry import ListedRun, Registry, Runs, real_place
+from pipelines.dashboard.registry import ListedRun, Registry, Runs, opened_dataset, real_place
 from pipelines.dashboard.run_page.folder import DataVersion, RunFolder
 from pipelines.dashboard.shards_page._exports import export_rows
-from pipelines.dashboard.shards_page._held_out import proposal
-from pipelines.dashboard.shards_page._tasks import Keeping, WritingShards
+from pipelines.dashboard.shards_page._tasks import Keeping, WritingShards, proposal
 from pipelines.dashboard.static_files import static_link
 from pipelines.dashboard.view import read_view
 from pipelines.export.shards.named_versions import release_version

@@ -14,21 +14,21 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from curation.clips.delivery import TONE_MAPPED
 from curation.dataset.public_rows import count_secrets
 from curation.dataset.storage import Storage
 from curation.decisions.flawed_captions import count_unrepaired
-from curation.decisions.score_table import connect, view_clips
+from curation.decisions.score_table import connect, quote, view_clips
 from curation.decisions.split import COLUMN
 from curation.decisions.stale import count_stale
+from curation.errors import writing_scratch
 from curation.scorers.captions.scorer import ORIGINALS
-from curation.scratch import writing_scratch
 from pipelines.catalog.decisions.files import DecisionPart
 from pipelines.catalog.queries.local_tables import join_edits
 from pipelines.catalog.rows.parts import ClipPart
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._samples import RELATIVE
-from pipelines.export.shards._survey import Survey
 from workers.tasks import threads
 
 _ROWS_IN_MEMORY = 100_000
@@ -156,3 +156,38 @@ def contents_without_errors(part: KeptPart, split: str, errors: str, trims: bool
                 rows = rows.filter(pc.invert(pc.is_in(rows["clip_id"], batch["clip_id"])))
     with connected(rows, part.edited) as con:
         return vars(Contents.of(con, trims=trims))
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What an export must know of its clips before it makes their samples. Surveys of parts of the clips add up.
+
+
+@dataclass(frozen=True)
+class Survey:
+    """Of some clips.
+
+    Attributes:
+        texts: the text columns in which some clip has a value.
+        is_any_cropped: some clip has a manual crop.
+        is_any_rendered: some clip is re-encoded, whatever the decision and the format.
+    """
+
+    texts: list[str]
+    is_any_cropped: bool
+    is_any_rendered: bool
+
+    @classmethod
+    def of(cls, con: duckdb.DuckDBPyConnection) -> Survey:
+        """Of the relation `clips`."""
+        clips = con.table("clips")
+        names = [name for name, kind in zip(clips.columns, clips.types, strict=True) if str(kind) == "VARCHAR"]
+        rendered = f"count_if(tone_mapping IN {TONE_MAPPED} OR correction IS NOT NULL)"
+        counts = ", ".join(["count(manual_left)", rendered, *(f"count(c.{quote(name)})" for name in names)])
+        ((cropped, changed, *found),) = con.execute(f"SELECT {counts} FROM clips c").fetchall()
+        return cls([name for name, number in zip(names, found, strict=True) if number], bool(cropped), bool(changed))
+
+    @classmethod
+    def sum(cls, parts: Iterable[Survey]) -> Survey:
+        found = list(parts)
+        texts = sorted(set(chain.from_iterable(each.texts for each in found)))
+        return cls(texts, any(each.is_any_cropped for each in found), any(each.is_any_rendered for each in found))

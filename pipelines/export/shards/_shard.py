@@ -5,8 +5,9 @@ import io
 import json
 import tarfile
 import zlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 import pyarrow as pa
@@ -20,14 +21,15 @@ from curation.dataset.shard_listing import shard_id, stored_id
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from curation.dataset.video_identity import video_id
+from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.tables.media import BLOCK, why
-from pipelines.export.shards._encoded import KEY, encoding_key, has_encoded
-from pipelines.export.shards._media import fetch
-from pipelines.export.shards._same_samples import has_same_samples, own_digest, own_values
-from pipelines.export.shards._samples import POINTERS, Sample, meta_of_file
-from pipelines.export.shards._spilled import Spilled
+from pipelines.catalog.tables.media import BLOCK, checked_member, stored_media, why
+from pipelines.export.shards._encoded import KEY, encoding_key, has_encoded, read_encoded
+from pipelines.export.shards._plans import Spilled
+from pipelines.export.shards._samples import POINTERS, RELATIVE, Sample, meta_of_file
 from pipelines.export.shards.layout import OWN_DIGEST, SOURCES
+from workers.rendering import rendered
+from workers.tasks import in_threads, threads
 from workers.watchdog import Limits
 
 _SELECTED_BY = {
@@ -213,3 +215,89 @@ class _Counting:
     def write(self, data: bytes) -> None:
         self._file.write(data)
         self.size += len(data)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The mp4 files of samples: many stored clips fetched at once, and rendered.
+
+_READ_BYTES = 64 << 20  # media fetched at once: enough to keep an object store busy, little enough for memory
+
+
+def fetch(dataset: Dataset, samples: list[Sample], limits: Limits) -> Generator[bytes | Exception, None, None]:
+    """Each sample's clip, or why it cannot be had. Re-encodes on all CPUs."""
+    only_copies = all(each.delivery.is_stored for each in samples)
+    deliver = partial(_delivered, dataset, limits)
+    return in_threads(deliver, _pieces(dataset, samples), 1 if only_copies else threads())
+
+
+def _pieces(dataset: Dataset, samples: list[Sample]) -> Iterator[tuple[Sample, bytes | Exception | None]]:
+    """Each sample with its tar member, unless a shard has it encoded. Fetches several ranges at once."""
+    start = 0
+    while start < len(samples):
+        end, size = start, 0
+        while end < len(samples) and (end == start or size < _READ_BYTES):
+            size += samples[end].row["media_size"] or 0
+            end += 1
+        chunk = samples[start:end]
+        ranges = [
+            (row["media_file"], (row["media_offset"] or BLOCK) - BLOCK, BLOCK + (row["media_size"] or 0))
+            for row in (sample.row for sample in chunk if not sample.encoded)
+        ]
+        members = iter(dataset.media.read_many(ranges))
+        for sample in chunk:
+            yield sample, None if sample.encoded else next(members)
+        start = end
+
+
+def _delivered(dataset: Dataset, limits: Limits, sample: Sample, piece: bytes | Exception | None) -> bytes | Exception:
+    if sample.encoded and (encoded := read_encoded(dataset.storage, sample.encoded)):
+        return encoded
+    try:
+        if piece is None or sample.delivery.span:  # the row of a span points to no member: it may be made of several
+            stored = stored_media(dataset, sample.row)
+        else:
+            data = piece if isinstance(piece, Exception) else checked_member(sample.row, bytes(piece))
+            if isinstance(data, Exception):
+                return data
+            stored = [data]
+        return rendered(stored, sample.delivery, limits)[0]
+    except CannotDecode as error:
+        return error
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Whether a shard has the right samples, apart from what changes with other clips.
+#
+# A new video changes the nearest neighbours of old clips, and the first edited caption or manual crop adds a key to the
+# JSON of all. For a shard that somebody holds, that is not worth a second copy.
+
+
+def own_values(meta: dict[str, Any], caption: bytes) -> bytes:
+    """Serialize what a sample's JSON and caption say of the clip itself."""
+    own = {key: value for key, value in meta.items() if value is not None and value != "" and key not in RELATIVE}
+    if own.get("crop_box") == [0, 0, own.get("width"), own.get("height")]:
+        del own["crop_box"]
+    return json.dumps(own).encode() + caption
+
+
+def own_digest(values: Iterable[bytes]) -> str:
+    """Hash the `own_values` of a shard's samples."""
+    return hashlib.sha256(b"\0".join(values)).hexdigest()
+
+
+def has_same_samples(storage: Storage, tar: str, index: pa.Table, samples: Sequence[Sample]) -> bool:
+    """Compare a shard with planned samples. One that a removal or an earlier release wrote is read for this."""
+    try:
+        stored = index.schema.metadata.get(OWN_DIGEST, b"").decode() or own_digest(_stored_values(storage, tar, index))
+    except ValueError:  # a damaged JSON
+        return False
+    return stored == own_digest(own_values(json.loads(sample.meta), sample.caption) for sample in samples)
+
+
+def _stored_values(storage: Storage, tar: str, index: pa.Table) -> Iterator[bytes]:
+    with storage.open(tar) as file:
+        for row in index.to_pylist():
+            file.seek(row["json_offset"])
+            meta = json.loads(file.read(row["json_size"]))
+            file.seek(row["txt_offset"])
+            yield own_values(meta, file.read(row["txt_size"]))

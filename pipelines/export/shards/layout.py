@@ -9,13 +9,14 @@ import json
 import re
 from collections.abc import Iterator, Sequence
 from itertools import count
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from curation.dataset import shard_summary
 from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
@@ -31,7 +32,7 @@ GROUPS = "groups.json"
 SOURCES = b"clipmill_sources"
 """In the metadata of a shard's index: the lowest and the highest source_id of its clips, as JSON."""
 OWN_DIGEST = b"clipmill_own"
-"""Also there: see `pipelines.export.shards._same_samples`."""
+"""Also there: see `pipelines.export.shards._shard`."""
 _ANY_SOURCE = ("", "~")
 _INDEXES_AT_ONCE = 1024
 _PLACED = pa.schema([("clip_id", pa.string()), ("shard", pa.int32())])
@@ -129,3 +130,27 @@ def plan(
         size += sample.tar_bytes
     if held:
         yield number, held
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The summary of a folder of many shards, from which the trainer starts (`curation.dataset.shard_summary`).
+
+_READ = (*shard_summary.FACTS.names, "clip_id", "mp4_size", "txt_size", "motion_coarse")
+
+
+def write_summary(storage: Storage, folder: str, shards: Sequence[dict[str, Any]]) -> None:
+    """Of these entries of index.json, if they are many. Raises KeyError for the indexes of an early release."""
+    if len(shards) < shard_summary.FROM_SHARDS:
+        return
+    size = shard_summary.BLOCK_SHARDS
+    batches = [shards[start : start + size] for start in range(0, len(shards), size)]
+    blocks = over_parts(_block, batches, storage.uri, folder, step="summarizing shards")
+    shard_summary.write_summary(storage, f"{folder}/{shard_summary.NAME}", blocks)
+
+
+def _block(shards: Sequence[dict[str, Any]], root: str, folder: str) -> shard_summary.Block:
+    storage = Storage(root)
+    indexes = storage.each(storage.read, [f"{folder}/{each['index']}" for each in shards])
+    tables = (pq.ParquetFile(arrow_file(each)).read(_READ, use_threads=False) for each in indexes)
+    facts = list(map(shard_summary.facts_of_export, tables))
+    return shard_summary.summarize([each["url"] for each in shards], [each["filesize"] for each in shards], facts)

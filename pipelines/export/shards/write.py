@@ -54,7 +54,7 @@ from curation.dataset.shard_listing import add_version, check_format, totals, wr
 from curation.dataset.storage import Storage
 from curation.dataset.store_cache import afresh, as_listed, forget_listings
 from curation.dataset.versions import Versions
-from curation.decisions.crop import limit_of, masks_overlays, repairs_of
+from curation.decisions.repairs import limit_of, masks_overlays, repairs_of
 from curation.decisions.rules import read_share
 from curation.decisions.sampling_rules import SPLIT
 from curation.decisions.split import SPLITS, VALIDATION
@@ -63,16 +63,14 @@ from pipelines.catalog.decisions.files import check_name, read_decision
 from pipelines.catalog.outputs import as_owner_of_export, removals
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.export.limits import rendering_limits
-from pipelines.export.shards._loader_config import OVERRIDE
+from pipelines.export.shards._kept_files import Survey
 from pipelines.export.shards._plans import Plans, folder_of
 from pipelines.export.shards._samples import RELATIVE, SampleFormat
 from pipelines.export.shards._shard import preserve_if_needed, write_shard
-from pipelines.export.shards._survey import Survey
 from pipelines.export.shards.card import NAMES as CARDS
-from pipelines.export.shards.card import write_card_of
-from pipelines.export.shards.layout import GROUPS, MARKER, ShardLimits, appends
+from pipelines.export.shards.card import OVERRIDE, write_card_of
+from pipelines.export.shards.layout import GROUPS, MARKER, ShardLimits, appends, write_summary
 from pipelines.export.shards.named_versions import verify_versions
-from pipelines.export.shards.summary import write_summary
 from pipelines.export.shards.video_format import FORMAT, chosen_format, codec_warnings
 from workers.tasks import each
 

@@ -12,8 +12,7 @@ from ray.exceptions import RayError
 
 from curation.cluster.view import pinned_to
 from pipelines.job.execution._actors import Actor, ActorPool, HeldGpu, now
-from workers.card import CardHolder, Reserved
-from workers.on_ray import BatchWorker, Worker
+from workers.on_ray import BatchWorker, CardHolder, Reserved, Worker
 from workers.tasks import avoiding
 
 

@@ -22,8 +22,7 @@ from ray.exceptions import RayError, RayTaskError
 from curation.cluster import view
 from curation.dataset.attempts import Run
 from pipelines.job.cluster.membership import Grant
-from pipelines.job.execution._actors import Actor, ActorPool, Cost, now
-from pipelines.job.execution._choice import able_actors, best_of, has_room
+from pipelines.job.execution._actors import Actor, ActorPool, Cost, able_actors, best_of, has_room, now
 from pipelines.job.execution._launcher import Launcher
 from pipelines.job.execution._meter import Meter
 from pipelines.job.execution._opinions import Opinions

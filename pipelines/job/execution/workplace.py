@@ -23,10 +23,9 @@ from curation.weights.implementations import LOCAL_CAPTIONER
 from curation.weights.published import TRANSNETV2
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
-from pipelines.job.execution._local_meter import LocalMeter
 from pipelines.job.execution.division import LEAST_GPUS, coordinators_for, coordinators_for_gpus, divided, narrowest
 from pipelines.job.execution.executor import Event, Executor, Stage, stream
-from pipelines.job.execution.local import LocalExecutor
+from pipelines.job.execution.local import LocalExecutor, LocalMeter
 from pipelines.job.execution.outage import while_scores_succeed
 from pipelines.job.resources.admission import admit, on_one_gpu
 from pipelines.job.resources.demands import (

@@ -10,7 +10,7 @@ import threading
 from types import TracebackType
 from typing import Any, Self
 
-from curation.decisions.source_table import COSTS
+from curation.decisions.score_table import COSTS
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.status.live import Progress
 from pipelines.report.usage import Usage

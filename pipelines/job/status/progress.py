@@ -22,7 +22,7 @@ from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.words.formatting import value
 from pipelines.job.status.live import Progress
-from pipelines.report.cpu_time import CpuTime
+from pipelines.report.costs import CpuTime
 from pipelines.store.commit import TIMINGS
 
 _PLAIN_EVERY_S = 15.0

@@ -24,8 +24,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from curation.scorers.captions.answers.check import checked
-from curation.scorers.captions.answers.written import Written
+from curation.scorers.captions.answers.check import Written, checked
 from curation.scorers.captions.prompts import presets
 from tests.benchmarks.harness import new_parser
 

@@ -23,8 +23,7 @@ from curation.decisions.choices import with_changes
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import resolve
 from curation.decisions.rules import parse_rules
-from pipelines.catalog.decisions.audit import random_order
-from pipelines.catalog.decisions.interval import estimate
+from pipelines.catalog.decisions.audit import estimate, random_order
 from pipelines.catalog.words.display import delivered_time
 from pipelines.choices.review.queue import SCREEN, Queue
 from tests.benchmarks.clean_clips import clean_labels as labels

@@ -19,7 +19,7 @@ from PIL import Image
 import clipmill
 from curation.clips.delivery import Box
 from curation.video.color import interpreted
-from pipelines.trainers import _framing
+from pipelines.trainers import sizes
 from tests.benchmarks.harness import new_parser, of_command
 
 CLIPS = 20  # the first by id, which is a hash
@@ -57,7 +57,7 @@ def psnr_db(clip: clipmill.Clip, stored: list[av.VideoFrame], path: Path) -> flo
     for number in SAMPLED:
         frame, at_s = frames[number], (start + number + 0.5) / FPS
         size, made = (frame.width, frame.height), rgb(frame)
-        box = _framing.framed(clip.delivery, clip, size).box
+        box = sizes.framed(clip.delivery, clip, size).box
         nearby = [each for each in stored if abs(each.time - at_s) < NEARBY_S]
         squared = (bicubic(rgb(each), square_size) for each in nearby)
         ideals = (ideal for image in squared for ideal in references(image, box, size))

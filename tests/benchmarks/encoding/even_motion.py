@@ -12,7 +12,7 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from curation.clips._even_motion import interpolate
+from curation.clips._delivered_frames import interpolate
 from curation.clips.clip import Stretch
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe

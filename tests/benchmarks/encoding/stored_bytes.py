@@ -24,7 +24,7 @@ from model.training.tools.recipe import recipe
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.join import join
 from pipelines.job.plan import Node, make_plan, measured
-from pipelines.report.disk_use import bytes_in, disk_use
+from pipelines.report.costs import bytes_in, disk_use
 from pipelines.spec.changes import resolve
 from tests.benchmarks.harness import new_parser, of_command, print_table
 from tests.benchmarks.trainer.training_feed import SHAPES, opened

@@ -29,7 +29,7 @@ from curation.scorers.duplicates import signature
 from curation.scoring.finished_clip import FinishedClip
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.files import file_name
-from pipelines.choices.review._mark_cache import MarkCache, write_cache
+from pipelines.choices.review.marks import MarkCache, write_cache
 from pipelines.store.commit import table_layout
 from tests.benchmarks.harness import new_parser
 

@@ -16,12 +16,11 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.scorers.frames import part_of
+from curation.scorers.frames import Scene, part_of
 from curation.scorers.motion._camera_label import NAME, SHORT_SIDE_PX, label_and_confidence
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import CoarseMotion
 from curation.scorers.overlays.bars import inside_bars
-from curation.scorers.scene import Scene
 from curation.video.frames import FilmFrames
 from curation.video.luma import ClipLuma, collecting
 from curation.video.probe import probe

@@ -72,7 +72,7 @@ def rows(folder: Path, device: str, tiny: bool, count: int) -> Iterator[Row]:
     """Every model that can use a GPU. Checkpoints are written under `folder` one at a time."""
     from torchvision.models.optical_flow import raft_large, raft_small
 
-    from curation.scorers.aesthetic.heads import LaionAesthetic
+    from curation.scorers.aesthetic import LaionAesthetic
     from curation.scorers.captions.coca import CocaCaptioner
     from curation.scorers.captions.merge import CaptionMerger
     from curation.scorers.captions.videoblip import VideoBlipCaptioner

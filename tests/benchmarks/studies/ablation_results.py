@@ -10,9 +10,9 @@ import cv2
 import numpy as np
 from scipy.stats import wasserstein_distance
 
-from model.evaluation._video_flaws import Flaws, flawed_fractions, motion_distance
+from model.evaluation.trial import Flaws, flawed_fractions, motion_distance
 from model.evaluation.videos import find_videos, first_frames
-from pipelines.ablation.verdict import judge
+from pipelines.ablation.study import judge
 from tests.benchmarks.studies.ablation_sets import HELD_OUT, SETS
 from tests.benchmarks.studies.ablation_videos import CONTINUED, FREE, Measures
 

@@ -19,7 +19,7 @@ import numpy as np
 from curation.scorers.overlays.learning.footage import VIDEOS
 from curation.video.color import shown_frames, to_rgb
 from model.data.decode import turned
-from model.evaluation._video_flaws import _STATIC_MOTION
+from model.evaluation.trial import _STATIC_MOTION
 from pipelines.catalog.dataset import Dataset
 from tests.benchmarks.harness import find_listed, read_list
 from tests.model.training.training_shards import encode, write_shard

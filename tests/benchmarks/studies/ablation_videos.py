@@ -13,7 +13,7 @@ from model.conditioning.conditioning import Conditioning
 from model.conditioning.motion import DEFAULT
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.noise import CONDITIONING_AUGMENTATION, LogNormal
-from model.evaluation._video_flaws import find_flaws
+from model.evaluation.trial import find_flaws
 from model.tasks.image_to_video import augment, conditioning
 from model.tasks.video_model import VideoModel
 from model.video_io import from_bytes, write_video

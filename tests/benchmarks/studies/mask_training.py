@@ -59,7 +59,7 @@ from model.tasks.video_model import VideoModel
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from model.video_io import contact_sheet, from_bytes, to_bytes, write_image
-from pipelines.ablation.verdict import judge
+from pipelines.ablation.study import judge
 from tests.benchmarks.harness import file_hash, new_parser, print_table
 from tests.model.conditioning.videos import encode_video
 from tests.model.training.training_shards import encode, write_shard

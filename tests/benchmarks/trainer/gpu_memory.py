@@ -29,7 +29,7 @@ from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
 from model.conditioning.image import TransformersImageEncoder
 from model.conditioning.latents import KLAutoencoder
-from model.data.randomness import Streams
+from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks import ImageToVideo, VideoModel
@@ -128,7 +128,7 @@ def lora() -> Iterator[tuple[str, float]]:
     clip = TrainingSample(0, "clip", "shard", 7.0, 0.5, "", 0.0, frames)
     with tempfile.TemporaryDirectory() as folder, process_group(threads=1, cpu=True) as ranks:
         with (
-            mock.patch("model.families.svd.blocks._suit_cpus"),
+            mock.patch("model.families.svd.cost._suit_cpus"),
             mock.patch.object(nn.Module, "to", lambda self, *_, **__: self),  # all are there; fake ones cannot move
         ):
             trainer = StageTrainer(config, stage, Path(folder), model, data, ranks)

@@ -92,7 +92,7 @@ def speed(args: argparse.Namespace) -> dict[str, Any]:
     def build() -> Denoiser:
         import torch.distributed as dist
 
-        from model.families.svd.blocks import blocks_of
+        from model.families.svd.cost import blocks_of
         from model.training.step.sharding import device_mesh, parallelize
 
         if not dist.is_initialized():
@@ -169,8 +169,7 @@ def loader(args: argparse.Namespace) -> dict[str, Any]:
     from model.data.dataset import ClipDataset, Source
     from model.data.decode import read_clip
     from model.data.loader import load_batches
-    from model.data.order import BatchPlan
-    from model.data.randomness import Purpose, Streams
+    from model.data.order import BatchPlan, Purpose, Streams
     from model.data.shards import read_member
     from model.data.table import SampleTable
     from tests.model.training.training_shards import make_shards

@@ -29,7 +29,7 @@ import webdataset
 from model.data.decode import pick_frames
 from model.data.latents import posterior
 from model.data.loader import load_batches
-from model.data.randomness import Purpose
+from model.data.order import Purpose
 from model.data.sample import signed
 from model.data.shards import member_of
 from model.data.transfer import SharedSlots

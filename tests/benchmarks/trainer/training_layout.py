@@ -36,7 +36,7 @@ from curation.weights.unfilled import Unfilled
 from model.conditioning.haar import HaarAutoencoder
 from model.conditioning.latents import KLAutoencoder
 from model.conditioning.text import TransformersTextEncoder, WordsTextEncoder
-from model.data.randomness import Streams
+from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.families.svd.encode import Encoder
 from model.families.svd.workload import Workload
@@ -48,8 +48,7 @@ from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import parse_config
 from model.training.stage import StageTrainer
 from model.training.step.ema import local
-from model.training.step.hardware import H100_TFLOPS, Hardware
-from model.training.step.layout import choose_layout
+from model.training.step.layout import H100_TFLOPS, Hardware, choose_layout
 from tests.benchmarks.harness import new_parser, print_table
 from tests.benchmarks.trainer.gpu_memory import PeakMemory
 from tests.benchmarks.trainer.svd_directory import VAE
@@ -100,7 +99,7 @@ def first_rank(config: TrainConfig, model: VideoModel, world: int) -> Iterator[S
     dist.init_process_group("fake", store=FakeStore(), rank=0, world_size=world)
     (stage,) = config.stages
     with (
-        mock.patch("model.families.svd.blocks._suit_cpus"),
+        mock.patch("model.families.svd.cost._suit_cpus"),
         mock.patch("model.training.stage.Checkpointer"),
         mock.patch.object(nn.Module, "to", lambda self, *_, **__: self),  # fake tensors cannot move
     ):

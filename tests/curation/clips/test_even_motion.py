@@ -8,7 +8,7 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.clips._even_motion import positions
+from curation.clips._delivered_frames import positions
 from curation.clips.clip import Stretch
 from tests.curation.clips.deliveries import retimed
 

@@ -9,9 +9,8 @@ import numpy as np
 import pytest
 
 from curation.cuts.cascade import _tracking, _transitions, judge
-from curation.cuts.cascade._bars import without_bars
 from curation.cuts.cascade._blends import blends
-from curation.cuts.cascade._transitions import transitions
+from curation.cuts.cascade._transitions import transitions, without_bars
 from curation.cuts.cascade.detector import every_frame
 from curation.cuts.cascade.evidence import evidence
 from curation.cuts.pairs import luma, thumb

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from curation.cuts import detector
-from curation.cuts.paper import frames as paper_frames
+from curation.cuts.paper import detector as paper_frames
 from curation.errors import CannotDecode
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe

@@ -7,9 +7,8 @@ import numpy as np
 import pytest
 
 from curation.cuts.cascade import _transitions, judge, verify
-from curation.cuts.cascade._bars import without_bars
 from curation.cuts.cascade._passes import Content
-from curation.cuts.cascade._transitions import transitions
+from curation.cuts.cascade._transitions import transitions, without_bars
 from curation.cuts.pairs import HEIGHT, WIDTH, luma, thumb
 from tests.media import film
 

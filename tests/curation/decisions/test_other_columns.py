@@ -6,9 +6,9 @@ import pyarrow as pa
 import pytest
 
 from curation.dataset import schema
-from curation.decisions import other_columns as module
+from curation.decisions import statistics as module
 from curation.decisions.by_part import Scores
-from curation.decisions.other_columns import other_columns
+from curation.decisions.statistics import other_columns
 from tests.curation.decisions.stored_scores import stored_scores
 
 pytestmark = pytest.mark.quick

@@ -14,10 +14,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from curation.clips.check import failure_of
 from curation.clips.clip import MODES, ClipSpan, EncodedClip
 from curation.clips.cut import cut_clips
 from curation.clips.plan import plan
-from curation.clips.validate import failure_of
 from curation.scoring.finished_clip import FinishedClip
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo

@@ -143,7 +143,7 @@ STAGES: dict[str, Callable[[Path], Scorers]] = {
         similarity=play("similarity", "siglip2_b16", tiny_siglip.folder(at))
     ),
     "curation.scorers.niqe.measure:LiveNiqe": lambda at: Scorers(quality=play("quality", "niqe")),
-    "curation.scorers.aesthetic.heads:LaionAesthetic": aesthetic,
+    "curation.scorers.aesthetic:LaionAesthetic": aesthetic,
     "curation.scorers.nsfw:OpenNsfw": lambda at: Scorers(nsfw=play("nsfw", "open_nsfw")),
     "curation.scorers.captions.coca:CocaCaptioner": lambda at: Scorers(caption_spatial=coca(at)),
     "curation.scorers.captions.videoblip:VideoBlipCaptioner": lambda at: Scorers(caption_temporal=video_blip(at)),
@@ -153,7 +153,7 @@ STAGES: dict[str, Callable[[Path], Scorers]] = {
     "curation.scorers.nsfw:_Classifier": lambda at: Scorers(
         nsfw=play("nsfw", "falconsai_vit", tiny_vlm.classifier(at, "normal", "nsfw"))
     ),
-    "curation.scorers.captions.clip_merge:ClipMerger": lambda at: Scorers(
+    "curation.scorers.captions.merge:ClipMerger": lambda at: Scorers(
         caption_spatial=Writer("a brown dog"),
         caption_temporal=Writer("it runs away"),
         caption_merge=play("caption_merge", "clip_select", tiny_open_clip.folder(at, tiny_open_clip.CLIP)),

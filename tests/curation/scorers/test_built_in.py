@@ -14,9 +14,8 @@ from curation.scorers.motion.scorer import Motion
 from curation.scorers.overlays.scorer import Bars
 from curation.scorers.quality.scorer import Quality
 from curation.scoring.custom import Packed
-from curation.scoring.dependencies import columns_of, inputs_of
 from curation.scoring.finished_clip import FinishedClip
-from curation.scoring.plan import Task
+from curation.scoring.plan import Task, columns_of, inputs_of
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import STAGES, ClipInput, Context, Scorer
 from curation.source import SourceSettings, SourceStage

@@ -117,7 +117,7 @@ def test_a_job_tells_action_from_a_pan_under_a_logo_and_tracks_the_clip_once(tmp
         frame[10:34, 240:310] = (200, 0, 0)
         cv2.putText(frame, "NEWS", (244, 30), cv2.FONT_HERSHEY_SIMPLEX, 0.7, (255, 255, 255), 2)
     write_video(tmp_path / "a.mp4", frames)
-    monkeypatch.setattr("curation.scorers.scene.camera_path", lambda *given: calls.append(1) or camera_path(*given))
+    monkeypatch.setattr("curation.scorers.frames.camera_path", lambda *given: calls.append(1) or camera_path(*given))
     segment, _ = SourceStage(SourceSettings(overlays=True)).run(tmp_path / "a.mp4")
     (clip,) = segment.clips
     assert clip.row["camera"] == "horizontal"

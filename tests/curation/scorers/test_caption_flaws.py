@@ -2,7 +2,7 @@
 
 import pytest
 
-from curation.scorers.captions.answers.written import worst
+from curation.scorers.captions.answers.check import worst
 from curation.scorers.captions.caption_flaws import flaw
 
 pytestmark = pytest.mark.quick

@@ -8,8 +8,7 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.decisions import presets
-from curation.scorers.flaws.flicker import MAX_FLICKER
-from curation.scorers.flaws.in_time import time_flaws
+from curation.scorers.flaws.in_time import MAX_FLICKER, time_flaws
 from pipelines.commands.main import main
 from tests.curation.scorers.test_quality import SHOTS, luma
 from tests.pipelines.job.in_process import in_process

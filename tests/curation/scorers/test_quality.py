@@ -11,7 +11,7 @@ from curation.decisions import presets
 from curation.scorers.overlays.bars import split_screen
 from curation.scorers.quality import _measures as quality
 from curation.scorers.quality.scorer import Quality
-from curation.weights.versions import full_version
+from curation.weights.registry import full_version
 from tests.curation.scorers.camera_moves import path_of
 from tests.media.packaged import rgb
 

@@ -10,7 +10,7 @@ import torch
 from PIL import Image
 
 from curation.errors import CannotScore
-from curation.scorers.aesthetic.heads import LaionAesthetic
+from curation.scorers.aesthetic import LaionAesthetic
 from curation.scorers.embedding.clip_embeddings import ClipSimilarity, preprocess
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable

@@ -14,8 +14,8 @@ from curation.scorers.overlays.bars import Box, inside_bars
 from curation.scorers.overlays.scorer import Bars, Overlays
 from curation.scorers.text.fast_text import FastTextArea
 from curation.source import SourceSettings, SourceStage
+from curation.weights.registry import full_version
 from curation.weights.retired import mixed_version
-from curation.weights.versions import full_version
 from tests.curation.scorers.test_overlays import FRAME, _search, write
 from tests.curation.scorers.test_quality import SHOTS, luma, warped
 from tests.media.packaged import film

@@ -9,8 +9,7 @@ import pytest
 from curation.errors import CannotScore
 from curation.scorers.built_in import SCORERS
 from curation.scorers.transcript.whisper import Heard, Whisper, _Decoded
-from curation.scorers.transcript.words import clip_transcript, language_name, words_between
-from curation.scorers.transcript.writing import Writing
+from curation.scorers.transcript.writing import Writing, clip_transcript, language_name, words_between
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import plan
 from curation.scoring.runner import in_this_process

@@ -7,7 +7,7 @@ import pytest
 
 from curation.clips.clip import EncodedClip
 from curation.clips.cut import cut_clips
-from curation.clips.keys import entry_frames
+from curation.clips.plan import entry_frames
 from curation.video import bitstream
 from curation.video.probe import probe
 from tests.curation.clips.clip_proof import span

@@ -7,9 +7,8 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from model.conditioning.image import OpenClipImageEncoder, TransformersImageEncoder
+from model.conditioning.image import OpenClipImageEncoder, TransformersImageEncoder, clip_pixels, resize_antialiased
 from model.conditioning.open_clip_weights import EncoderError, load_tower, save_tower
-from model.conditioning.resize import clip_pixels, resize_antialiased
 from model.conditioning.text import OpenClipTextEncoder, TransformersTextEncoder, tokenize, warn_of_cut_prompts
 from tests.model.conditioning.images import smooth_image
 

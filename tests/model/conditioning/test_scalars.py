@@ -7,8 +7,8 @@ import torch
 from hypothesis import given
 from hypothesis import strategies as st
 
+from model.conditioning.conditioning import vector_ids
 from model.conditioning.motion import DEFAULT, MotionBuckets
-from model.conditioning.vector import vector_ids
 
 pytestmark = pytest.mark.quick
 

@@ -8,8 +8,7 @@ import numpy as np
 
 from model.data.buckets import Bucket
 from model.data.dataset import ClipDataset, Source
-from model.data.order import BatchPlan, EpochOrder
-from model.data.randomness import Streams
+from model.data.order import BatchPlan, EpochOrder, Streams
 from model.data.table import SampleTable
 
 

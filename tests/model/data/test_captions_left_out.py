@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from model.commands.train import train as command
-from model.data.captions import advice, unnamed
+from model.data.selection import advice, unnamed
 from model.data.table import SampleTable
 from model.training.stage_data.samples import stage_data
 from tests.model.training.training_configs import small_run, written

@@ -7,8 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from model.data.order import BatchPlan, micro_batches
-from model.data.randomness import Purpose, Streams
+from model.data.order import BatchPlan, Purpose, Streams, micro_batches
 from tests.examples import examples
 from tests.model.data.small_dataset import order_over
 

@@ -13,8 +13,8 @@ from model.data.retrying_storage import RetryingStorage
 from model.data.shards import DataError, SampleError, ShardError
 from model.training.run_file.config import DataConfig, StageConfig
 from model.training.run_file.config_file import ConfigError, parse_config
+from model.training.stage_data.caption_cache import most_texts, stage_texts
 from model.training.stage_data.samples import stage_data, unused_data
-from model.training.stage_data.texts import most_texts, stage_texts
 from tests.model.training.training_shards import clip, make_shards, write_photos, write_shard
 
 pytestmark = pytest.mark.quick

@@ -18,8 +18,7 @@ from model.data.dataset import ClipDataset, Source
 from model.data.decode import CannotRead, pick_frames, read_clip
 from model.data.decode import read_image as decode_image
 from model.data.loader import load_batches
-from model.data.order import BatchPlan
-from model.data.randomness import Streams
+from model.data.order import BatchPlan, Streams
 from model.data.selection import Wanted, select
 from model.data.shards import DataError, SampleError
 from model.data.table import SampleTable

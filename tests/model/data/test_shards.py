@@ -15,8 +15,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 
 from model.data.buckets import Bucket
 from model.data.dataset import ClipDataset, Source
-from model.data.order import BatchPlan
-from model.data.randomness import Streams
+from model.data.order import BatchPlan, Streams
 from model.data.shards import ShardError, find_shards, open_shard, read_member
 from model.data.table import SampleTable
 from tests.model.data.small_dataset import order_over, shard_of_samples, small_dataset

@@ -16,7 +16,7 @@ from model.diffusion.preconditioning import (
     LearnedInputScale,
     fold_input_scale,
 )
-from model.diffusion.sigmas import karras_sigmas
+from model.diffusion.samplers import karras_sigmas
 
 pytestmark = pytest.mark.quick
 SIGMAS = torch.tensor([0.002, 0.05, 0.3, 1.0, 2.7, 40.0, 700.0], dtype=torch.float64)

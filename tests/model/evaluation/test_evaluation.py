@@ -20,8 +20,8 @@ from curation.weights import published as _published
 from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
 from model.commands.evaluate import evaluate
+from model.errors import EvaluationError
 from model.evaluation import i3d as i3d_module
-from model.evaluation.errors import EvaluationError
 from model.evaluation.fvd import Moments, frechet_distance, to_input
 from model.evaluation.i3d import I3D, load_i3d
 from model.evaluation.likeness import load_clip, load_lpips, psnr

@@ -14,9 +14,8 @@ import av
 import numpy as np
 import pytest
 
-from model.evaluation.elo import ratings
-from model.evaluation.errors import EvaluationError
-from model.evaluation.study import Study, Vote, read_study, read_votes, score
+from model.errors import EvaluationError
+from model.evaluation.study import Study, Vote, ratings, read_study, read_votes, score
 from model.evaluation.study_make import make_study
 from model.evaluation.study_server import Desk
 from model.evaluation.videos import find_videos, first_frames

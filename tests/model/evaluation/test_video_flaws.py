@@ -4,7 +4,7 @@ import cv2
 import numpy as np
 import pytest
 
-from model.evaluation._video_flaws import Flaws, find_flaws, flawed_fractions, motion_distance
+from model.evaluation.trial import Flaws, find_flaws, flawed_fractions, motion_distance
 from model.video_io import from_bytes, write_video
 from tests.media import film_frames
 

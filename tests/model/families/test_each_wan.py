@@ -16,7 +16,7 @@ from safetensors.torch import load_file, save_file
 
 import clipmill
 from model.commands.sample import sample as sample_command
-from model.data.randomness import Streams
+from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.families.wan import _files
 from model.families.wan.autoencoder import WanAutoencoder

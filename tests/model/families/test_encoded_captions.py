@@ -8,7 +8,7 @@ import torch
 
 import clipmill
 from curation.dataset.storage import Storage
-from curation.runs.captions import caption_files, caption_files_of
+from curation.runs.files import caption_files, caption_files_of
 from model.families.wan.prompts import Prompts
 from model.training.checkpoints.manifest import CheckpointProblem
 from model.training.run import run

@@ -15,7 +15,7 @@ from model.families.wan.family import Wan
 from model.families.wan.model import WanModel
 from model.training._checks import checked_layout
 from model.training.run_file.config_file import ConfigError
-from model.training.step.hardware import H100_TFLOPS, Hardware
+from model.training.step.layout import H100_TFLOPS, Hardware
 from model.training.tools.resources import disk_bytes, disk_line, host_bytes
 from tests.model.families.tiny_wan import wan_run
 

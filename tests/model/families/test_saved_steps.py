@@ -13,7 +13,7 @@ from safetensors.torch import load_file
 
 import clipmill
 from curation.dataset.storage import Storage
-from curation.runs.steps import saved_steps, step_folder
+from curation.runs.files import saved_steps, step_folder
 from model.data.shards import DataError
 from model.families.wan.family import Wan
 from model.tasks.lora_files import DIFFUSERS_FILE

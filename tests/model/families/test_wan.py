@@ -16,12 +16,12 @@ from torch._dynamo.utils import counters
 from model.commands.evaluate import evaluate
 from model.commands.for_service import answer
 from model.commands.sample import sample as sample_command
-from model.data.randomness import Streams
+from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.errors import ModelDirectoryError
-from model.families.wan._clip_shape import ClipShape
 from model.families.wan.lora import merge_lora
 from model.families.wan.model import WanModel
+from model.families.wan.published import ClipShape
 from model.tasks.lora_files import DIFFUSERS_FILE, LoraError
 from model.training.checkpoints.manifest import steps_in
 from model.training.family import starting_point

@@ -9,7 +9,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 
 from curation.weights.unfilled import Unfilled
 from model.network.activation_memory import ActivationBytes, count_activations
-from model.network.key_layouts import SGM_PREFIX, sgm_keys
+from model.network.checkpoints import SGM_PREFIX, sgm_keys
 from model.network.unet import UNetConfig, VideoUNet
 from model.network.weight_files import write_weights
 

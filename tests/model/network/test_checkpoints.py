@@ -9,8 +9,16 @@ import torch
 from safetensors.torch import load_file, save_file
 
 from model.errors import CheckpointError
-from model.network.checkpoints import load_sd21_into, load_sgm, load_unet, save_unet
-from model.network.key_layouts import SGM_PREFIX, is_new_in_video, sd21_keys, sgm_keys
+from model.network.checkpoints import (
+    SGM_PREFIX,
+    is_new_in_video,
+    load_sd21_into,
+    load_sgm,
+    load_unet,
+    save_unet,
+    sd21_keys,
+    sgm_keys,
+)
 from model.network.unet import UNetConfig, VideoUNet
 from tests.model.network.random_unets import TINY, inputs, randomised, relative_difference, save_sgm
 

@@ -9,7 +9,7 @@ from torch import nn
 from model.network import attention
 from model.network.activation_memory import count_activations
 from model.network.attention import Attention, VideoTransformer
-from model.network.key_layouts import is_temporal
+from model.network.checkpoints import is_temporal
 from model.network.resnet import TemporalResBlock, VideoResBlock
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks.random_model import tiny_random_model

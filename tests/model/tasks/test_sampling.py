@@ -17,8 +17,7 @@ from model.diffusion.guidance import (
     per_video_scales,
 )
 from model.diffusion.preconditioning import Denoiser
-from model.diffusion.samplers import Churn, sample_euler, sample_heun
-from model.diffusion.sigmas import karras_sigmas
+from model.diffusion.samplers import Churn, karras_sigmas, sample_euler, sample_heun
 from model.errors import SamplingError
 from model.tasks.sampling import SamplingOptions, guided, sample_latents
 

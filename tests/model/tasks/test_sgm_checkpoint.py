@@ -122,7 +122,7 @@ def test_a_file_becomes_a_directory_that_diffusers_opens(model, saved, tmp_path)
     from diffusers import StableVideoDiffusionPipeline
     from open_clip import CLIP
 
-    from model.conditioning.resize import clip_pixels
+    from model.conditioning.image import clip_pixels
     from model.conditioning.sgm_names import open_clip_vision_config
 
     VideoModel.load(saved).save(tmp_path / "directory")

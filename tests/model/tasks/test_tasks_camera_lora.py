@@ -13,7 +13,7 @@ from safetensors.torch import load_file, save_file
 from torch import Tensor, nn
 
 from model.commands.sample import sample
-from model.network.key_layouts import sgm_keys
+from model.network.checkpoints import sgm_keys
 from model.network.unet import VideoUNet
 from model.network.unet_config import UNetConfig
 from model.tasks.camera_lora import ALL_LAYERS, TEMPORAL_ATTENTION, LoraAdapters, add_lora, save_lora

@@ -129,7 +129,7 @@ def test_our_own_tiny_model_opens_in_diffusers(tiny):
 def test_exported_scheduler_has_our_noise_levels():
     from diffusers import EulerDiscreteScheduler
 
-    from model.diffusion.sigmas import karras_sigmas
+    from model.diffusion.samplers import karras_sigmas
 
     scheduler = EulerDiscreteScheduler.from_config(_scheduler_config(tiny_random_model("image_to_video").description))
     scheduler.set_timesteps(25)

@@ -10,14 +10,13 @@ import psutil
 import pytest
 import torch
 
-from curation.dataset import lease, owner
-from curation.dataset.file_lock import file_locked
+from curation.dataset import owner
+from curation.dataset.owner import file_locked
 from curation.dataset.storage import Storage
 from model.training import output_lock
 from model.training._output import file_sizes, output_folder, read_file, write_file
-from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.checkpoint import Checkpointer, publish
 from model.training.checkpoints.manifest import steps_in
-from model.training.checkpoints.publish import publish
 from model.training.launch.ranks import process_group
 from model.training.output_lock import RUN_ID, Replaced, check_current, confirm_current, own_output
 from model.training.run_file.config_file import ConfigError
@@ -30,7 +29,7 @@ pytestmark = pytest.mark.xdist_group("seaweedfs")
 @pytest.fixture(params=["disk", "mount with local locks", "store"])
 def output(request, tmp_path, monkeypatch):
     monkeypatch.setenv(RUN_ID, "launch")
-    monkeypatch.setattr(lease, "RENEW_S", 0.1)
+    monkeypatch.setattr(owner, "RENEW_S", 0.1)
     if request.param == "mount with local locks":
         monkeypatch.setattr(owner, "shares_locks", lambda _: False)
     root = request.getfixturevalue("s3_bucket") if request.param == "store" else tmp_path
@@ -132,20 +131,20 @@ def test_others_stay_out_after_a_takeover_and_after_the_replaced_attempt_has_end
 
 
 def test_a_late_renewal_does_not_take_the_lease_back(s3_bucket, monkeypatch):
-    monkeypatch.setattr(lease, "RENEW_S", 0.05)
+    monkeypatch.setattr(owner, "RENEW_S", 0.05)
     store, late = Storage(s3_bucket), b'{"id": "predecessor"}'
     with process_group(threads=0, cpu=True), owning(s3_bucket):
-        store.write(lease.NAME, late)
-        while store.read(lease.NAME) == late:
+        store.write(owner.NAME, late)
+        while store.read(owner.NAME) == late:
             time.sleep(0.02)
         confirm_current()
-    assert not store.exists(lease.NAME)
+    assert not store.exists(owner.NAME)
 
 
 def test_a_replaced_holder_leaves_the_lease_that_it_has_renewed_too_late(tmp_path):
-    with lease.leased(Storage(tmp_path), is_current=lambda: False):
+    with owner.leased(Storage(tmp_path), is_current=lambda: False):
         pass
-    assert (tmp_path / lease.NAME).exists()
+    assert (tmp_path / owner.NAME).exists()
 
 
 @pytest.mark.parametrize("place", ["disk", "store"])

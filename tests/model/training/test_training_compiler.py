@@ -12,8 +12,7 @@ from torch._dynamo.backends.common import aot_autograd
 from torch.torch_version import TorchVersion
 
 from model.network.unet import UNetConfig, VideoUNet
-from model.training.launch.compiler_faults import why_not_compile
-from model.training.launch.failures import CompilerFailed, is_permanent
+from model.training.launch.failures import CompilerFailed, is_permanent, why_not_compile
 from model.training.run import run
 from tests.model.training.test_training_layout import inexact
 from tests.model.training.test_training_measure import measured

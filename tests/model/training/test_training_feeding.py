@@ -11,7 +11,7 @@ import torch
 from click.testing import CliRunner
 
 from model.commands.train import train
-from model.data.randomness import Streams
+from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.families.svd.encode import Encoder
 from model.families.svd.starting_point import starting_point

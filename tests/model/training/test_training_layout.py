@@ -17,13 +17,12 @@ from model.network.attention import TemporalTransformerBlock
 from model.network.unet import UNetConfig, VideoUNet
 from model.training.checkpoints.checkpoint import Checkpointer
 from model.training.launch.ranks import process_group
-from model.training.ray_launch._ray_cores import with_cores
+from model.training.ray_launch.on_ray import with_cores
 from model.training.run import prepare, run
 from model.training.run_file.config import auto_keys
 from model.training.run_file.config_file import ConfigError, parse_config, render
 from model.training.stage import StageTrainer
-from model.training.step.hardware import Hardware
-from model.training.step.layout import choose_layout
+from model.training.step.layout import Hardware, choose_layout
 from model.training.step.passes import Passes
 from model.training.step.sharding import device_mesh
 from tests.benchmarks.trainer.gpu_memory import svd_xt

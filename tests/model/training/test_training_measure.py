@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from curation.cluster.nodes import RayNode
 from model.commands.train import train
 from model.data.dataset import ClipDataset
-from model.training.ray_launch._ray_cores import with_cores
+from model.training.ray_launch.on_ray import with_cores
 from model.training.run_file.config_file import parse_config, render
 from model.training.tools.bottleneck import Links, Measurement, StageTimes, report_lines
 from model.training.tools.measure import _warm_steps

@@ -9,11 +9,11 @@ import pytest
 import torch.distributed as dist
 from torch._inductor.runtime.cache_dir_utils import default_cache_dir
 
-from model.training.launch import _rdma
+from model.training.launch import ranks as _rdma
 from model.training.launch.failures import describe, is_permanent
 from model.training.launch.ports import Endpoint, HostUnreachable, PortProbe, check_ports, raise_if_blocked
 from model.training.launch.ranks import _TIMEOUT, backend_for
-from model.training.ray_launch._ray_environment import forwarded_variables
+from model.training.ray_launch._ray_driver import forwarded_variables
 
 
 def test_ranks_that_reach_each_other_pass_the_check(monkeypatch):

@@ -13,7 +13,7 @@ import torch
 
 from model.families.svd.sampling import sample_like
 from model.families.svd.starting_point import starting_point
-from model.network.key_layouts import is_temporal
+from model.network.checkpoints import is_temporal
 from model.tasks import ImageToVideo, Interpolation, Orbit, VideoModel
 from model.tasks.camera_lora import LoraAdapters
 from model.training import run as training_run

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from curation.dataset import lease as _lease
+from curation.dataset import owner as _lease
 from curation.dataset.storage import Storage
 from model.data.shards import find_shards, member_of, open_shard
 from model.training._output import StorePath, file_sizes

@@ -9,18 +9,16 @@ import pytest
 import torch
 
 from model.families.svd import cost
-from model.families.svd.blocks import checkpoint_blocks
-from model.families.svd.cost import Shape, activation_bytes, estimate_memory, forward_flops
+from model.families.svd.cost import Shape, activation_bytes, checkpoint_blocks, estimate_memory, forward_flops
 from model.families.svd.starting_point import starting_point
 from model.network.activation_memory import ActivationBytes
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks import VideoModel
 from model.training.run import memory_of, run
 from model.training.run_file.config import ComputeConfig
-from model.training.step.adamw import ExactAdamW
 from model.training.step.costs import MemoryEstimate
 from model.training.step.ema import Ema
-from model.training.step.muon import Muon
+from model.training.step.optimizers import ExactAdamW, Muon
 from tests.model.training.training_configs import EVERY_KIND, small_run
 
 

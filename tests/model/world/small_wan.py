@@ -10,7 +10,7 @@ import numpy as np
 import torch
 
 from curation.weights.compat import ensure_torchvision
-from model.training.step.muon import Muon
+from model.training.step.optimizers import Muon
 from model.world.scenes import COLORS, SUBJECTS, Shot
 from tests.benchmarks.studies.rendered_clips import resized
 

@@ -16,8 +16,8 @@ from PIL import Image
 
 from curation.dataset.trigger_word import with_trigger
 from model.commands.train import train
-from model.families.wan._clip_shape import ClipShape
 from model.families.wan.model import WanModel
+from model.families.wan.published import ClipShape
 from model.tasks.camera_lora import LoraAdapters
 from model.tasks.video_model import VideoModel
 from model.training.run import run

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 import torch
 
-from model.families.wan._clip_shape import ClipShape
 from model.families.wan.model import WanModel
+from model.families.wan.published import ClipShape
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from model.training.tools.precompute import precompute

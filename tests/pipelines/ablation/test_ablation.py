@@ -17,8 +17,8 @@ from playwright.sync_api import Browser
 
 import clipmill
 from pipelines.ablation.draws import DrawError, draw
+from pipelines.ablation.study import judge
 from pipelines.ablation.trials import Load, Progress, TrialError, run_trials
-from pipelines.ablation.verdict import judge
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from tests.benchmarks.studies.ablation import planted
@@ -75,7 +75,7 @@ def ablate(*arguments: object) -> Result:
 def here() -> Any:
     with smallest_network(), pytest.MonkeyPatch.context() as patch:
         patch.setattr("pipelines.commands.ablate.start_here", in_this_process)
-        patch.setattr("model.evaluation.distance._SIDE_PX", 32)  # as the clips are
+        patch.setattr("model.evaluation.trial._SIDE_PX", 32)  # as the clips are
         patch.setattr("pipelines.ablation.trials._LOOK_EVERY_S", 0.0)
         patch.setattr("pipelines.ablation.raters._run", lambda *asked: CliRunner().invoke(
             main, ["evaluate", "study", *asked], catch_exceptions=False

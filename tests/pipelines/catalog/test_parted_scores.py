@@ -19,7 +19,8 @@ from hypothesis import strategies as st
 
 from curation.dataset.column_reader import ColumnReader, SchemaError
 from curation.dataset.schema import SOURCES
-from curation.decisions import by_part, distributions, other_columns
+from curation.decisions import by_part, distributions
+from curation.decisions import statistics as other_columns
 from curation.decisions.clip_set import ClipSet
 from curation.decisions.decide import resolve
 from curation.decisions.part_scores import PartScores
@@ -36,7 +37,7 @@ from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.changes.removal.remove import remove_videos
-from pipelines.commands import _part_progress
+from pipelines.commands import _on_cluster
 from pipelines.commands.decide import decide_command
 from pipelines.report.page import write_report
 from pipelines.selection.clips import open_clips
@@ -397,7 +398,7 @@ def test_the_examples_of_a_report_come_from_several_files(tmp_path: Path) -> Non
 
 
 def test_the_command_shows_its_steps(large: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_part_progress, "_IN_LOG_S", 0)
+    monkeypatch.setattr(_on_cluster, "_IN_LOG_S", 0)
     result = CliRunner().invoke(decide_command, [str(large), "--preset", "paper"])
     assert "finding percentiles: 5/5 files" in result.stderr
     assert "of 120 clips kept" in result.stdout

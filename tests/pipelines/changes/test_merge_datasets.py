@@ -20,7 +20,7 @@ from pipelines.catalog.decisions.sets import read_set
 from pipelines.catalog.rows.journal import Edits
 from pipelines.changes.join import join
 from pipelines.changes.merging.merge import Options, merge
-from pipelines.choices.sets import write_set
+from pipelines.choices.writes import write_set
 from pipelines.commands.main import main
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.registry import Registry

@@ -20,7 +20,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.unfinished import REMOVAL
-from pipelines.choices.sets import write_set
+from pipelines.choices.writes import write_set
 from pipelines.commands.decide import _is_outdated
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export

@@ -10,9 +10,8 @@ from click.testing import CliRunner
 import clipmill
 from curation.scorers.overlays.marks import Subject, repair_columns
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.decisions.audit import Audit, estimate_words
+from pipelines.catalog.decisions.audit import Audit, estimate, estimate_words
 from pipelines.catalog.decisions.files import bounds_of
-from pipelines.catalog.decisions.interval import estimate
 from pipelines.choices.review.queue import Queue
 from pipelines.commands.main import main
 from pipelines.report.page import write_report

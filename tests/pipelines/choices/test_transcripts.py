@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.scorers.transcript.words import words_between
+from curation.scorers.transcript.writing import words_between
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.commands.main import main
 from tests.media.sounds import MUSIC, video_with

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 import clipmill
-from curation.clips.keys import COPIED_CODECS
+from curation.clips.plan import COPIED_CODECS
 from curation.video.color import to_rgb
 from tests.curation.footage.footage_videos import ffmpeg
 from tests.pipelines.dashboard.pages import WAIT_MS, fetch, serving, watched

@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.job.status.losses import dropped_lines
+from pipelines.job.status.summary import dropped_lines
 from tests.pipelines.dashboard.pages import opened
 
 # The rules are not in the order of their counts, one has two sides, and they overlap.

@@ -17,7 +17,7 @@ from playwright.sync_api import expect
 import clipmill
 from curation.dataset.storage import Storage
 from curation.runs import curves
-from curation.runs.steps import step_folder
+from curation.runs.files import step_folder
 from pipelines.dashboard._browse_routes import browse_routes
 from pipelines.dashboard.files import routes
 from pipelines.dashboard.registry import ListedRun, Registry, Runs

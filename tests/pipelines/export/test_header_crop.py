@@ -16,7 +16,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.commands._header_crop_advice import header_crop_lines
 from pipelines.commands.main import main
 from pipelines.job.status.progress import source_totals
-from pipelines.report.cpu_time import CpuTime, add_cpu_time
+from pipelines.report.costs import CpuTime, add_cpu_time
 from pipelines.spec import parse_spec
 from tests.curation.clips.deliveries import cropped
 from tests.pipelines.export.cropping import footage
@@ -67,7 +67,7 @@ def test_shards_that_a_release_cropped_in_the_header_are_resumed_verified_and_re
 ) -> None:
     with monkeypatch.context() as released:
         released.setattr(
-            "pipelines.export.shards._media.rendered",
+            "pipelines.export.shards._shard.rendered",
             lambda stored, plan, limits: [cropped(stored[0], plan.box, header_crop=True)],
         )
         exported(root)

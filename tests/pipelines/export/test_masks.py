@@ -16,7 +16,7 @@ from PIL import Image, ImageFilter
 
 import clipmill
 from curation.clips.mask import MASK, draw_mask, parse_mask
-from curation.decisions.masking import AREA_INPUTS, mask_area
+from curation.decisions.repairs import AREA_INPUTS, mask_area
 from curation.decisions.rules import RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pipelines.export.shards import _spilled
+from pipelines.export.shards import _plans
 from pipelines.export.shards.write import Exported, export
 from tests.pipelines.decisions import decide
 from tests.pipelines.export.test_export import content, kept, samples
@@ -72,5 +72,5 @@ def test_sorting_a_few_rows_at_a_time_gives_the_same_shards(root: Path, monkeypa
         return content(root)
 
     at_once = grown()
-    monkeypatch.setattr(_spilled, "_SORTED_AT_ONCE", 7)
+    monkeypatch.setattr(_plans, "_SORTED_AT_ONCE", 7)
     assert grown() == at_once

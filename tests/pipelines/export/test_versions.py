@@ -21,10 +21,10 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.changes.removal._versions import purge_versions
 from pipelines.changes.removal.shards import purge
 from pipelines.commands.main import main
-from pipelines.export.shards import _media
+from pipelines.export.shards import _shard
 from pipelines.export.shards.write import export
 from pipelines.job.plan import Node, make_plan, measured
-from pipelines.report.disk_use import disk_use
+from pipelines.report.costs import disk_use
 from pipelines.spec import parse_spec
 from tests.pipelines.decisions import decide
 from tests.pipelines.export.damage import HARMS, harm
@@ -402,8 +402,8 @@ def test_versions_in_an_object_store(root, s3_bucket):
 
 
 def test_a_clip_is_encoded_once_for_the_same_frames(root, monkeypatch):
-    encoded, render = [], _media.rendered
-    monkeypatch.setattr(_media, "rendered", lambda *given: encoded.append(given) or render(*given))
+    encoded, render = [], _shard.rendered
+    monkeypatch.setattr(_shard, "rendered", lambda *given: encoded.append(given) or render(*given))
 
     def encodes(*given, **options):
         encoded.clear()

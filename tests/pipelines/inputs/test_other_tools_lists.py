@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.dataset.lists import read_list
-from curation.fetch.braces import expand_braces
+from curation.fetch.location import expand_braces
 from model.data.shards import find_shards
 from pipelines.api.whole_job import curate
 from pipelines.errors import Refused

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import clipmill
-from pipelines.job.status.failed_scores import failed_scores
+from pipelines.job.status.summary import failed_scores
 from tests.media.sounds import MUSIC, SENTENCES, SILENCE, speech, video_with
 from tests.pipelines.job.in_process import in_process
 

@@ -19,10 +19,9 @@ from curation.scorers.base import BuiltIn
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task, by_stage
 from curation.scoring.prefetch import Prefetch
-from pipelines.job.execution._local_meter import LocalMeter
 from pipelines.job.execution._queue import Block, Queue
 from pipelines.job.execution.executor import BATCH_BYTES, Stage, stream
-from pipelines.job.execution.local import LocalExecutor
+from pipelines.job.execution.local import LocalExecutor, LocalMeter
 from pipelines.job.execution.on_ray import RayExecutor
 from pipelines.job.resources.demands import Pool
 from pipelines.spec import parse_spec

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.scorers.captions import local
-from curation.scorers.captions.answers.written import Written
+from curation.scorers.captions.answers.check import Written
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main

@@ -17,7 +17,7 @@ from pipelines.job.execution import work
 from pipelines.job.execution.local import LocalExecutor
 from pipelines.job.status.live import Progress
 from pipelines.job.status.progress import source_totals, summary
-from pipelines.report.cpu_time import read_cpu_time
+from pipelines.report.costs import read_cpu_time
 from tests.benchmarks.harness import timed
 from tests.curation.clips.deliveries import delivery_of
 from tests.pipelines.export.cropping import footage

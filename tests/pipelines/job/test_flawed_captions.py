@@ -15,7 +15,7 @@ from pipelines.commands.main import main
 from pipelines.errors import JobFailed
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.outage import while_scores_succeed
-from pipelines.job.status.failed_scores import Failed, failed_everywhere
+from pipelines.job.status.summary import Failed, failed_everywhere
 from pipelines.report import figures
 from pipelines.spec.sections import Resources
 from pipelines.trainers.kept import open_kept

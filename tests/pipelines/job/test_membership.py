@@ -15,7 +15,7 @@ from curation.dataset.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.commands.main import main
 from pipelines.errors import Refused
-from pipelines.job.cluster import claims, membership
+from pipelines.job.cluster import membership
 from pipelines.job.cluster.membership import Membership
 from pipelines.job.resources.share import Claim
 from tests.pipelines.job.jobs import job, write_short_films
@@ -34,14 +34,14 @@ def wait_for_cpus(member, cpus):
 @on_ray
 def test_a_share_follows_the_other_jobs_also_one_that_was_killed(ray_cluster, monkeypatch):
     monkeypatch.setattr(membership, "_EVERY_S", 0.1)
-    monkeypatch.setattr(claims, "_SILENT_S", 2.0)
+    monkeypatch.setattr(membership, "_SILENT_S", 2.0)
     with Membership(None, print) as first:
         wait_for_cpus(first, 2)
         with Membership(None, print) as second:
             wait_for_cpus(second, 1)
             wait_for_cpus(first, 1)
         wait_for_cpus(first, 2)
-        claims.Claims().exchange(Claim())
+        membership.Claims().exchange(Claim())
         wait_for_cpus(first, 1)
         wait_for_cpus(first, 2)
 

@@ -16,7 +16,7 @@ from curation.dataset.shard_summary import CAPTION_COLUMNS
 from curation.decisions import presets
 from curation.decisions.lacking import lacking, measures_of_tasks
 from curation.scorers.captions import captioners
-from curation.scorers.captions.answers.written import Written
+from curation.scorers.captions.answers.check import Written
 from curation.weights.compat import ensure_torchvision
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset

@@ -13,7 +13,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.job._after_scoring import steps
 from pipelines.job.plan import Node, PlanError, make_plan, measured
-from pipelines.report.cpu_time import CpuTime, add_cpu_time
+from pipelines.report.costs import CpuTime, add_cpu_time
 from pipelines.report.usage import StageUsage, Totals, Usage, add_usage
 from pipelines.spec import parse_spec
 from pipelines.spec.sections import Shards

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from curation import mounts
-from curation.dataset import lease
-from curation.dataset.file_lock import shares_locks
+from curation import machine
+from curation.dataset import owner
+from curation.dataset.owner import shares_locks
 from curation.dataset.storage import Storage
 from pipelines.catalog.tables.locks import exclusive
 from pipelines.errors import Refused
@@ -24,7 +24,7 @@ from pipelines.job.output import locked
 HOLD = """
 import sys
 from pathlib import Path
-from curation.dataset.file_lock import file_locked
+from curation.dataset.owner import file_locked
 with file_locked(Path(sys.argv[1]), wait=False):
     print("held", flush=True)
     sys.stdin.read()
@@ -40,7 +40,7 @@ def out(tmp_path: Path) -> Path:
 def mount(monkeypatch: pytest.MonkeyPatch, out: Path, kind: str, options: str) -> None:
     lines = ["1 0 8:1 / / rw - ext4 /dev/a rw", f"2 1 0:9 / {out} rw - {kind} server:/x {options}"]
     (out.parent / "mountinfo").write_text("\n".join(lines))
-    monkeypatch.setattr(mounts, "PROCESS", out.parent)
+    monkeypatch.setattr(machine, "PROCESS", out.parent)
 
 
 def test_a_run_is_refused_though_the_lock_of_the_directory_is_not_shared(
@@ -93,23 +93,23 @@ def test_the_mount_says_whether_locks_are_shared(out: Path, monkeypatch, kind: s
 def test_a_mount_with_local_locks_gets_a_lease(out: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     mount(monkeypatch, out, "nfs", "rw,nolock")
     monkeypatch.setattr(fcntl, "flock", lambda file, how: None)
-    monkeypatch.setattr(lease, "RENEW_S", 0.05)
+    monkeypatch.setattr(owner, "RENEW_S", 0.05)
     with locked(Storage(out)), pytest.raises(Refused, match=r"process \d+ on .* is writing"), locked(Storage(out)):
         pass
     with exclusive(Storage(out)):
-        assert (out / "decisions" / lease.NAME).exists()
+        assert (out / "decisions" / owner.NAME).exists()
     assert list(out.rglob(".*")) == []
 
 
 def test_the_lease_of_another_container_with_this_hostname_is_not_taken(out: Path, monkeypatch) -> None:
     """Its process is not among those that this one sees."""
-    monkeypatch.setattr(lease, "RENEW_S", 0.05)
+    monkeypatch.setattr(owner, "RENEW_S", 0.05)
     readlink, exits = os.readlink, []
-    with lease.leased(Storage(out)):
+    with owner.leased(Storage(out)):
         monkeypatch.setattr(os, "readlink", lambda path: "pid:[1]" if str(path).endswith("ns/pid") else readlink(path))
-        monkeypatch.setattr(lease, "_born", lambda pid: None)
+        monkeypatch.setattr(owner, "_born", lambda pid: None)
         monkeypatch.setattr(os, "_exit", exits.append)  # of an owner that was replaced
-        with pytest.raises(lease.Held), lease.leased(Storage(out)):
+        with pytest.raises(owner.Held), owner.leased(Storage(out)):
             pass
     assert not exits
 

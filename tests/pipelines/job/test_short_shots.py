@@ -9,8 +9,7 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.clips.clip import ClipSpan
-from curation.clips.plan import Plan
-from curation.clips.remaining import StoredClip, remaining
+from curation.clips.plan import Plan, StoredClip, remaining
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from tests.media import Shot, make_film

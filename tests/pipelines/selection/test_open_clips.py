@@ -18,11 +18,11 @@ from click.testing import CliRunner
 import clipmill
 from curation.decisions.choices import with_changes
 from curation.decisions.rules import Rule
-from pipelines.ablation.subsets import ablate
+from pipelines.ablation.draws import ablate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.rows.parts import ClipPart
-from pipelines.choices.sets import write_set
+from pipelines.choices.writes import write_set
 from pipelines.commands.main import main
 from pipelines.dashboard.datasets import OpenDataset
 from pipelines.dashboard.view import read_view, write_rules

@@ -16,7 +16,7 @@ from PIL import Image
 from playwright.sync_api import Browser, Locator, Page, expect
 from playwright.sync_api import TimeoutError as PlaywrightTimeout
 
-from model.families.wan._clip_shape import ClipShape
+from model.families.wan.published import ClipShape
 from model.tasks.random_model import tiny_random_model
 from tests.curation.footage.footage_videos import ffmpeg
 from tests.model.families.tiny_wan import write_wan

@@ -234,7 +234,7 @@ def test_a_dashboard_that_hangs_is_said_in_time(
     service: Service, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("RAY_AUTH_MODE", "disabled")
-    monkeypatch.setattr("pipelines.service.pulse.PATIENCE_S", 0.5)
+    monkeypatch.setattr("pipelines.service.cluster.PATIENCE_S", 0.5)
     monkeypatch.setattr("pipelines.job.cluster.ray_jobs._SILENT_S", 3.0)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"http://127.0.0.1:{silent.getsockname()[1]}"

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipelines.service.queue import next_to_start, why_waiting
+from pipelines.service._scheduler import next_to_start, why_waiting
 from pipelines.service.record import Record
 
 

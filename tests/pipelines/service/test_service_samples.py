@@ -11,11 +11,11 @@ from PIL import Image
 
 from curation.dataset.storage import Storage
 from curation.fetch.input_policy import VARIABLE
+from curation.runs.files import step_folder
 from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder
-from curation.runs.steps import step_folder
 from pipelines.job.cluster.ray_jobs import Reservation
 from pipelines.service import _samples
-from pipelines.service.queue import next_to_start
+from pipelines.service._scheduler import next_to_start
 from pipelines.service.record import RUN_FILE, Record, now, write_record
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import Service, refused

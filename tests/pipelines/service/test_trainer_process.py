@@ -10,7 +10,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from pipelines.service import _trainer
+from pipelines.service import runs
 from pipelines.service._store import JobError
 
 # Loading PyTorch for each case would take most of a minute.
@@ -26,7 +26,7 @@ for line in sys.stdin:
 @pytest.fixture(autouse=True)
 def no_process_is_left() -> Iterator[None]:
     def end_all() -> None:
-        while program := _trainer._idle_program():
+        while program := runs._idle_program():
             program.end()
 
     end_all()
@@ -38,7 +38,7 @@ def no_process_is_left() -> Iterator[None]:
 def stand_in(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "stand_in.py").write_text(STAND_IN)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    monkeypatch.setattr(_trainer, "_PROGRAM", "stand_in")
+    monkeypatch.setattr(runs, "_PROGRAM", "stand_in")
 
 
 def wait_for_end(pid: int) -> None:
@@ -53,29 +53,29 @@ def test_the_trainer_answers_one_question_after_another(tmp_path: Path) -> None:
     programs = set()
     for name in ("first", "second"):
         with pytest.raises(JobError, match=name):
-            _trainer.ask_trainer("recipe", dataset=str(tmp_path / name), export="x", hold="", size="tiny", output="o")
-        programs.update(_trainer._idle)
+            runs.ask_trainer("recipe", dataset=str(tmp_path / name), export="x", hold="", size="tiny", output="o")
+        programs.update(runs._idle)
     assert len(programs) == 1
 
 
 @pytest.mark.usefixtures("stand_in")
 def test_a_process_that_fails_hangs_or_is_killed_is_replaced(monkeypatch: pytest.MonkeyPatch, caplog) -> None:
-    first = _trainer.ask_trainer("check")["pid"]
+    first = runs.ask_trainer("check")["pid"]
     with caplog.at_level(logging.ERROR), pytest.raises(JobError, match="could not check the run"):
-        _trainer.ask_trainer("check", by=0)
+        runs.ask_trainer("check", by=0)
     assert "Traceback" in caplog.text
-    second = _trainer.ask_trainer("check")["pid"]
+    second = runs.ask_trainer("check")["pid"]
     os.kill(second, signal.SIGKILL)
     wait_for_end(second)
-    assert _trainer.ask_trainer("check")["pid"] not in (first, second)
-    monkeypatch.setattr(_trainer, "_PATIENCE_S", 0.2)
+    assert runs.ask_trainer("check")["pid"] not in (first, second)
+    monkeypatch.setattr(runs, "_PATIENCE_S", 0.2)
     with pytest.raises(JobError, match="was not checked within"):
-        _trainer.ask_trainer("check", sleep_s=60)
-    assert _trainer._idle == []
+        runs.ask_trainer("check", sleep_s=60)
+    assert runs._idle == []
 
 
 @pytest.mark.usefixtures("stand_in")
 def test_an_idle_process_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_trainer, "_IDLE_S", 0.1)
-    wait_for_end(_trainer.ask_trainer("check")["pid"])
-    assert _trainer.ask_trainer("check")["half"] == 0.5
+    monkeypatch.setattr(runs, "_IDLE_S", 0.1)
+    wait_for_end(runs.ask_trainer("check")["pid"])
+    assert runs.ask_trainer("check")["half"] == 0.5

@@ -2,7 +2,7 @@
 
 import pyarrow as pa
 
-from curation.dataset.scored_files import write_scored
+from curation.dataset.segment import write_scored
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.store.scored import take_in
 from tests.synthetic import make_dataset

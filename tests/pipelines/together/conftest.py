@@ -2,8 +2,8 @@ import fcntl
 
 import pytest
 
-from curation import mounts
-from curation.dataset import lease
+from curation import machine
+from curation.dataset import owner as lease
 
 
 @pytest.fixture
@@ -16,5 +16,5 @@ def contested_root(place, request, tmp_path, monkeypatch):
     if place == "s3":
         return request.getfixturevalue("s3_bucket")
     (tmp_path / "mountinfo").write_text(f"2 1 0:9 / {tmp_path} rw - {place} server:/x rw")
-    monkeypatch.setattr(mounts, "PROCESS", tmp_path)
+    monkeypatch.setattr(machine, "PROCESS", tmp_path)
     return str(tmp_path)

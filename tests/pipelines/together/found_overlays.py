@@ -11,7 +11,7 @@ from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.recurring import Template
 from pipelines.catalog.transaction import transaction
 from pipelines.choices.review import marks
-from pipelines.choices.review._mark_cache import MarkCache, numbers_of, write_cache
+from pipelines.choices.review.marks import MarkCache, numbers_of, write_cache
 from pipelines.store.commit import compact
 from tests.pipelines.together.numbered_videos import FPS
 

@@ -11,7 +11,8 @@ from itertools import count
 
 import pytest
 
-from curation.dataset import _fence, lease
+from curation.dataset import _fence
+from curation.dataset import owner as lease
 from curation.dataset.attempts import PREFIX, SPARES
 from curation.dataset.owner import owned
 from curation.dataset.store_cache import afresh

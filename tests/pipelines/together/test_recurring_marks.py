@@ -9,8 +9,7 @@ from click.testing import CliRunner
 import clipmill
 from curation.clips.delivery import MAX_LOSS, plan_delivery
 from pipelines.catalog.dataset import Dataset
-from pipelines.choices.review._mark_cache import FILE
-from pipelines.choices.review.marks import find_marks
+from pipelines.choices.review.marks import FILE, find_marks
 from pipelines.commands.main import main
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.together.recurring_logo import FAINT, LOGO, curate, logo_videos, write_video

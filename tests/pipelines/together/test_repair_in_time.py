@@ -19,9 +19,9 @@ from curation.clips.clean_range import CleanRange, clean_range, range_columns
 from curation.clips.correction import correction_of
 from curation.decisions.rules import parse_rules
 from curation.decisions.stale import stale_scores
-from curation.scoring.clip_input import clip_input
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.finished_clip import FinishedClip
+from curation.scoring.runner import clip_input
 from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.tables.media import clip_thumbnail

@@ -14,7 +14,8 @@ from itertools import count
 
 import pytest
 
-from curation.dataset import _fence, lease
+from curation.dataset import _fence
+from curation.dataset import owner as lease
 from curation.dataset.attempts import SPARES, TASKS, Revoked, Run, writing_as
 from curation.dataset.owner import owned
 from curation.dataset.storage import Storage

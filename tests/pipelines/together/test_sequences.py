@@ -35,7 +35,7 @@ from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.choices.by_clip import manual_choices
 from pipelines.choices.review.marks import settle_mark
-from pipelines.choices.sets import write_set
+from pipelines.choices.writes import write_set
 from pipelines.export.shards.named_versions import keep_version, release_version
 from pipelines.export.shards.write import export
 from pipelines.search.examples import answers, set_answers

@@ -18,7 +18,7 @@ from PIL import Image
 
 import clipmill
 from curation.dataset.storage import Storage
-from curation.runs.captions import caption_files_of
+from curation.runs.files import caption_files_of
 from curation.runs.sample_files import SampleOrder
 from model.data.shards import find_shards, member_of, open_shard
 from model.training.run import run

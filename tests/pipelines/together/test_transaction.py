@@ -17,7 +17,7 @@ from pipelines.catalog.dataset import COMPACTION
 from pipelines.catalog.tables.unfinished import HELD, REMOVAL, WRITES
 from pipelines.changes.join import join
 from pipelines.changes.removal import decisions
-from pipelines.choices.sets import write_set
+from pipelines.choices.writes import write_set
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
 from pipelines.job.output import locked

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from curation.errors import CannotScore
 from curation.scorers.captions.answers._language import NAMES, languages_for
-from curation.scorers.captions.answers.written import Written
+from curation.scorers.captions.answers.check import Written
 from curation.scorers.captions.asking import Question, Result
 
 _FLAW_OF_ERROR = {

@@ -4,8 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from curation.scorers.captions.answers.check import checked
-from curation.scorers.captions.answers.written import Written
+from curation.scorers.captions.answers.check import Written, checked
 from curation.scorers.captions.prompts import presets
 
 PROMPT = presets()["short"]

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from curation.scorers.captions._reading import Reading
-from curation.scorers.captions._unsure import without_guesses
 from curation.scorers.captions.asking import TimedFrames
+from curation.scorers.captions.local import without_guesses
 from curation.weights.registry import choose, load, name_of
 from pipelines.spec import parse_spec
 from pipelines.spec.former_models import with_former_models

@@ -1,16 +1,4 @@
-"""LAION's aesthetic heads on CLIP image embeddings (Stable Video Diffusion, App. C: first, centre and last frame).
-
-Both published formats are read, and told apart by their keys:
-
-    linear          `weight` (1, d), `bias` (1)
-    improved MLP    `layers.{0,2,4,6,7}` of 768-1024-128-64-16-1; between them only dropout, no activation ("linearMSE")
-
-The head works on L2-normalised embeddings of the CLIP model that it was trained on, and of no other: the linear ones
-exist for ViT-B/32, B/16 and L/14, the MLP for L/14. Contract of an aesthetic model:
-
-    name, takes ("embeddings" here, "frames" for `curation.scorers.niqe.measure`)
-    score(embeddings (N, d)) -> (N,) float32; raises CannotScore
-"""
+"""How good a frame looks, by a head on its embedding."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -19,7 +7,52 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.errors import CannotScore
+from curation.scorers.base import BuiltIn
+from curation.scorers.embedding.scorer import embeddings
+from curation.scoring.column import Column, Words
+from curation.scoring.scorer import ClipInput, Context
 from curation.weights.packaged import WeightsUnavailable, file_sha256, read_state
+
+_ABOUT = "how good the frames look, 1 to 10; with the profile small, its correlation with people's ratings is only 0.38"
+"""The figure is from tests/benchmarks/scores/ratings.py."""
+
+
+class Aesthetic(BuiltIn):
+    stage = "images"
+    needs = ("embedding",)
+    columns = (
+        Column(
+            "aesthetic",
+            "per_frame",
+            "points, about 1 to 10",
+            "how good the frame looks",
+            "high",
+            role="aesthetic",
+            words=Words("aesthetics", low="low aesthetic score", about=_ABOUT),
+        ),
+    )
+
+    def setup(self, context: Context) -> None:
+        self._head = context.models["aesthetic"]
+
+    def score(self, clips: Sequence[ClipInput]) -> list[Any]:
+        return [each if isinstance(each, CannotScore) else self._head.score(each) for each in map(embeddings, clips)]
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# LAION's aesthetic heads on CLIP image embeddings (Stable Video Diffusion, App. C: first, centre and last frame).
+#
+# Both published formats are read, and told apart by their keys:
+#
+#   linear        `weight` (1, d), `bias` (1)
+#   improved MLP  `layers.{0,2,4,6,7}` of 768-1024-128-64-16-1; between them dropout and no activation ("linearMSE")
+#
+# The head works on L2-normalised embeddings of the CLIP model that it was trained on, and of no other: the linear ones
+# exist for ViT-B/32, B/16 and L/14, the MLP for L/14. Contract of an aesthetic model:
+#
+#     name, takes ("embeddings" here, "frames" for `curation.scorers.niqe.measure`)
+#     score(embeddings (N, d)) -> (N,) float32; raises CannotScore
 
 _MLP_LAYERS = (0, 2, 4, 6, 7)
 

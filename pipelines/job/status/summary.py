@@ -1,13 +1,23 @@
-"""The lines of a job's summary that say what is not in its result: dropped clips, and lost videos or footage."""
+"""The lines of a job's summary about what it lost, and about flawed captions and failed scores."""
 
 import shlex
+from collections import Counter, defaultdict
+from dataclasses import dataclass, field
 from typing import Any
 
 import pyarrow.compute as pc
+from rich.table import Table
+from rich.text import Text
 
 from curation.dataset.schema import CONTENT_ID, SOURCES
 from curation.decisions.decide import judge
+from curation.decisions.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
+from curation.decisions.lacking import FAILURES
+from curation.errors import NO_AUDIO
 from curation.fetch.member import file_name
+from curation.plural import plural
+from curation.scorers.captions.caption_flaws import BAD_ANSWERS
+from curation.scoring.column import NON_FINITE
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.cache import open_catalog
@@ -16,6 +26,9 @@ from pipelines.catalog.words.filters import drops
 from pipelines.catalog.words.formatting import clip_count, clock, count
 from pipelines.catalog.words.reasons import no_clip_words
 from pipelines.spec import Spec
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The lines of a job's summary that say what is not in its result: dropped clips, and lost videos or footage.
 
 _NAMED_VIDEOS = 10
 _MOSTLY = 2 / 3  # of the videos; the detector also finds a false cut in some single shots
@@ -98,3 +111,88 @@ def _listed(number: int, fate: str, said: dict[str, str], where: str) -> list[st
     if number > _NAMED_VIDEOS:
         lines.append(f"  and {count(number - _NAMED_VIDEOS)} more; {where}")
     return lines
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The flawed captions of a dataset, for the summary at the end of a job.
+
+
+def flawed_caption_lines(dataset: Dataset) -> list[str]:
+    """Return a line for each kind of flaw with the command that lists its clips, and what to do about them."""
+    schema = dataset.clip_schema()
+    parts = (dataset.clip_part(name, COUNTED_COLUMNS, schema) for name in dataset.part_files("clips"))
+    rows = flaw_rows(map(count_flaws, parts))
+    if not rows:
+        return []
+    path = str(dataset)
+    lines = ["flawed captions"]
+    for row in rows:
+        lines.append(f"  {row['clips']:>7} {row['outcome']:<10} {row['flaw']:<9}  --where {row['where']}")
+    lines.append(f"  list the clips: clipmill browse {shlex.quote(path)} --where {rows[0]['where']}")
+    outcomes = {row["outcome"] for row in rows}
+    if "withheld" in outcomes:
+        lines.append(f"  ask again for the withheld ones: clipmill score {shlex.quote(path)}")
+    if "unrepaired" in outcomes:
+        lines.append(
+            f"  ask again for those from before 0.8: clipmill score {shlex.quote(path)} --only flawed-captions"
+        )
+    return lines
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Which scores could not be computed, for the table at the end of a job.
+
+
+@dataclass
+class Failed:
+    """Of one column: the clips that its scorer was given, and those without a value by their reason."""
+
+    clips: int = 0
+    reasons: Counter[str] = field(default_factory=Counter)
+
+    @property
+    def failures(self) -> list[str]:
+        """The reasons that are the scorer's fault and not the clip's, the most frequent first."""
+        return [
+            reason
+            for reason, _ in self.reasons.most_common()
+            if reason.startswith((*FAILURES, *BAD_ANSWERS, NON_FINITE))
+        ]
+
+
+def failed_scores(dataset: Dataset) -> dict[str, Failed]:
+    """The columns that have errors."""
+    schema, found = dataset.clip_schema(), defaultdict[str, Failed](Failed)
+    columns = [name for name in schema.names if {f"{name}_error", f"{name}_model"} <= set(schema.names)]
+    errors, models = [f"{name}_error" for name in columns], [f"{name}_model" for name in columns]
+    for part in dataset.part_files("clips"):
+        clips = dataset.clip_part(part, errors + models, schema, encoded=models)
+        for name in columns:
+            found[name].clips += clips.num_rows - clips[f"{name}_model"].null_count
+            for each in pc.value_counts(without_answers(clips[f"{name}_error"].drop_null())).to_pylist():
+                if each["values"] != NO_AUDIO:
+                    found[name].reasons[each["values"]] += each["counts"]
+    return {name: failed for name, failed in found.items() if failed.reasons}
+
+
+def failed_table(failed: dict[str, Failed]) -> Table:
+    """A row for each."""
+    table = Table("not scored", "clips", "most frequent reason", box=None)
+    for name, each in failed.items():
+        table.add_row(name, f"{each.reasons.total()} of {each.clips}", Text(each.reasons.most_common(1)[0][0]))
+    return table
+
+
+def failed_everywhere(failed: dict[str, Failed]) -> str | None:
+    """The first score that no clip has because its scorer failed, or that most lack because their server did.
+
+    Clips that are all too small are no failure.
+    """
+    for name, each in failed.items():
+        if each.failures and each.reasons.total() == each.clips:
+            return f"{name} failed on every clip ({each.failures[0]})"
+        unserved = [reason for reason in each.failures if reason.startswith("server_")]
+        clips = sum(each.reasons[reason] for reason in unserved)
+        if 2 * clips > each.clips:
+            return f"{name} failed on {clips} of {plural(each.clips, 'clip')} ({unserved[0]})"
+    return None

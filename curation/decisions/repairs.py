@@ -1,10 +1,7 @@
-"""`overlays: mask`: a clip whose overlays no crop or trim removes is kept, and training leaves their pixels out.
+"""What a decision says about repairs: crops and masks."""
 
-That holds if its mask covers little of the image and no face. A rule on NAME then reads NAME.masked, where there is
-such a score or column. A masked clip over the limit of `crop_loss` loses only its bars.
-"""
-
-from typing import NamedTuple
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -13,6 +10,12 @@ import pyarrow.compute as pc
 from curation.clips.clean_range import COLUMNS as RANGE_COLUMNS
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.mask import MASKED_FROM, OVERLAY_BOXES, MaskBox
+
+# ----------------------------------------------------------------------------------------------------------------------
+# `overlays: mask`: a clip whose overlays no crop or trim removes is kept, and training leaves their pixels out.
+#
+# That holds if its mask covers little of the image and no face. A rule on NAME then reads NAME.masked, where there is
+# such a score or column. A masked clip over the limit of `crop_loss` loses only its bars.
 
 OVERLAYS = "overlays"
 """The name of the rule."""
@@ -99,3 +102,22 @@ def _union_areas(edges: np.ndarray, firsts: np.ndarray) -> np.ndarray:
 def floats(values: pa.Array | pa.ChunkedArray) -> np.ndarray:
     """The numbers as float64, with NaN for no value."""
     return np.asarray(values.cast(pa.float64(), safe=False))
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What a saved decision says about `crop: auto`. `curation.clips.delivery` says what that does to a clip.
+
+
+def limit_of(decision: Mapping[str, Any]) -> float | None:
+    """The largest `crop_loss` of a saved decision; None if it does not crop."""
+    return decision["rules"]["crop_loss"]["resolved"].get("max", 1.0) if decision.get("crop") == "auto" else None
+
+
+def masks_overlays(decision: Mapping[str, Any]) -> bool:
+    """Whether a saved decision says `overlays: mask`."""
+    return OVERLAYS in decision["rules"]
+
+
+def repairs_of(decision: Mapping[str, Any]) -> dict[str, Any]:
+    """Return all by which two decisions can deliver the same clip differently."""
+    return {"crop_limit": limit_of(decision), "masks": masks_overlays(decision)}

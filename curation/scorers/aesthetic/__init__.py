@@ -1,1 +1,0 @@
-"""Aesthetic scores from embeddings."""
