@@ -13,8 +13,8 @@ import typing as _typing
 
 if _typing.TYPE_CHECKING:
     from curation.cluster.connection import ClusterError
-    from curation.decisions.rules import RulesError
     from curation.errors import CannotScore
+    from curation.rules.rules import RulesError
     from curation.scoring.column import Column, Words
     from curation.scoring.function import scorer
     from curation.scoring.scorer import Audio, ClipInput, Context, Frames, Scorer
@@ -67,7 +67,7 @@ _MODULES = {
     "curation.scoring.column": "Column Words",
     "curation.scoring.function": "scorer",
     "curation.scoring.scorer": "Audio ClipInput Context Frames Scorer",
-    "curation.decisions.rules": "RulesError",
+    "curation.rules.rules": "RulesError",
     "curation.errors": "CannotScore",
     "pipelines.api.clips": "Clips open",
     "pipelines.selection.clip": "Clip",

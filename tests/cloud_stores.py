@@ -54,7 +54,7 @@ def gcs_bucket(gcs_emulator: str, monkeypatch: pytest.MonkeyPatch) -> str:
     for name, value in (_GCS_SETTINGS | {"STORAGE_EMULATOR_HOST": gcs_emulator}).items():
         monkeypatch.setenv(name, value)
     monkeypatch.setitem(conf, "gcs", {"token": "anon"})  # fsspec has read its variables already
-    monkeypatch.setattr("curation.dataset.owner._SETTLE_S", 0.05)  # the emulator ignores conditional writes
+    monkeypatch.setattr("curation.storage.locks._SETTLE_S", 0.05)  # the emulator ignores conditional writes
     bucket = f"test-{uuid.uuid4().hex[:8]}"
     file_system(f"gcs://{bucket}")[0].mkdir(bucket)
     return f"gcs://{bucket}"

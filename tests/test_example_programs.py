@@ -11,8 +11,8 @@ import torch
 
 import clipmill
 from curation.fetch.input_policy import InputPolicy
-from pipelines.service.jobs import Jobs
-from pipelines.service.tokens import TokenStore
+from pipelines.service.auth.tokens import TokenStore
+from pipelines.service.jobs.manager import Jobs
 from tests import media
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process

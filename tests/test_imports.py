@@ -22,7 +22,7 @@ FRONT_ENDS = "api dashboard service commands"
 FOLDERS = {
     "curation": (
         "version machine own_packages ray_usage gpu plural url_secrets advice addresses "
-        "errors data_files stored_records weights fetch video cuts clips scoring scorers dataset decisions "
+        "errors data_files stored_records weights fetch storage lists video cuts clips scoring scorers dataset rules "
         "source stored_clip cluster runs"
     ),
     # The other actors come after these.
@@ -36,7 +36,7 @@ FOLDERS = {
     "clipmill": "",
 }
 """Each may import those before it, and none after it."""
-CATALOG = "words dataset tables transaction outputs rows decisions queries"
+CATALOG = "scores verdicts statistics words dataset tables transaction outputs rows decisions queries"
 """The same inside `pipelines.catalog`."""
 TRAINING = (
     "_groups run_file output_lock _output stage_data step family checkpoints launch reports _adapters "

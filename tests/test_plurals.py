@@ -21,16 +21,16 @@ BEFORE_PLURAL = re.compile(rf"\{{(?P<number>[^{{}}]+)\}}\}}? (?P<noun>(?:(?:{ADJ
 IS_NO_ONE = re.compile(r"\b_?[A-Z]{2,}[A-Z_]*\b|\.[12]f$|^plural")  # a constant, decimals, or a noun already
 NEVER_ONE = {
     "curation/fetch/archives.py": {"member.size"},
-    "curation/decisions/mixed_versions.py": {"total:,"},
+    "pipelines/catalog/statistics/mixed_versions.py": {"total:,"},
     "curation/scorers/duplicates/clusters.py": {"count"},
     "curation/video/info.py": {"len(frames)"},
     "pipelines/catalog/words/reasons.py": {"len(missing)"},
     "pipelines/changes/removal/plan.py": {"len(ids)", "len(found)"},
     "pipelines/choices/review/marks.py": {"len(mark.overlaid)", "len(mark.clips)"},
-    "pipelines/dashboard/body_limit.py": {"limit.size"},
-    "pipelines/dashboard/live_page.py": {"formatting.value(length / took)"},
+    "pipelines/dashboard/common/body_limit.py": {"limit.size"},
+    "pipelines/dashboard/live/live_page.py": {"formatting.value(length / took)"},
     "pipelines/job/execution/_opinions.py": {"slowness[str(actor.node)]:.0f"},
-    "pipelines/service/_scheduler.py": {"deaths"},
+    "pipelines/service/jobs/scheduler.py": {"deaths"},
     "pipelines/trainers/run.py": {"model.extra_frames"},
 }
 
@@ -45,7 +45,7 @@ def unguarded(text: str) -> Iterator[str]:
 def test_no_number_that_can_be_one_stands_before_a_plural() -> None:
     found = {}
     for path in (path for package in PACKAGES for path in (ROOT / package).rglob("*")):
-        if path.suffix in (".py", ".j2", ".js") and "learning" not in path.parts:
+        if path.suffix in (".py", ".j2", ".js"):
             name = str(path.relative_to(ROOT))
             if numbers := set(unguarded(path.read_text())):
                 found[name] = numbers

@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from curation.cluster.nodes import Finding
-from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.fetch.input_policy import check_allowed
 from curation.fetch.location import file_system
 from curation.fetch.member import member_of
+from curation.storage.storage import TEMPORARY_PREFIX, Storage
 
 NO_WEIGHTS = "lacks weights: "
 """How the answer of `missing_weights` begins."""
@@ -118,7 +118,7 @@ def missing_weights(weights: Sequence[Any]) -> str | None:
     """Download the weights that this node lacks, once for all of its actors. Returns why that is not possible."""
     if not weights:
         return None
-    from curation.dataset.owner import file_locked
+    from curation.storage.locks import file_locked
     from curation.weights.fetch import fetched
     from curation.weights.packaged import WeightsUnavailable
     from curation.weights.registry import is_present

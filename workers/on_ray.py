@@ -14,8 +14,8 @@ import pyarrow as pa
 import ray
 
 from curation import gpu
-from curation.dataset import attempts
 from curation.scoring.prefetch import Prefetch
+from curation.storage import attempts
 from workers import watchdog
 from workers.child import why_not_started
 from workers.node_check import missing_weights, unseen

@@ -6,7 +6,7 @@ from typing import Any, Literal, NamedTuple
 
 import pyarrow as pa
 
-from curation.dataset import attempts
+from curation.storage import attempts
 from workers import watchdog
 from workers.wire import Kind, _blocks, messages, size_of
 

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from uuid import uuid4
 
 from curation.clips.delivery import Delivery
-from curation.dataset.quantities import write_bytes
 from curation.errors import CannotDecode
+from curation.lists.quantities import write_bytes
 from curation.machine import workers_in_memory
 from workers import watchdog
 from workers.child import Child

@@ -16,8 +16,8 @@ from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import clock_of
 from curation.dataset.segment import Segment
 from curation.dataset.tracing import span
-from curation.decisions.matching import apply_gates
-from curation.decisions.rules import Rule
+from curation.rules.matching import apply_gates
+from curation.rules.rules import Rule
 from curation.scoring.column import all_fields
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task

@@ -21,7 +21,6 @@ from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import CLIPS, scores_of
 from curation.dataset.segment import Segment
 from curation.dataset.steps import CannotSave, Handover, Steps, saving
-from curation.dataset.storage import Storage
 from curation.dataset.tracing import span
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archives
@@ -34,6 +33,7 @@ from curation.fetch.opt_out import SKIP, OptOuts
 from curation.fetch.pace import Pace
 from curation.source import SourceReport, SourceSettings, SourceStage, StepsFinished, StoredSegment, failed_row
 from curation.source.position import reporting_position
+from curation.storage.storage import Storage
 from workers import watchdog
 from workers.child import answer_early
 from workers.node_check import container_of

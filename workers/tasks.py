@@ -4,7 +4,7 @@ The steps after scoring use it (packing, deduplication, shards, trainer folders)
 storage themselves and return little, so no media passes through the driver. A task whose worker dies runs again, so a
 function must be safe to repeat. One that raises is tried once more on another node, if there is one. So is one that
 a much slower node holds while other CPUs are idle. An attempt that was given up can write nothing more
-(`curation.dataset.attempts`).
+(`curation.storage.attempts`).
 """
 
 import math
@@ -21,9 +21,9 @@ from itertools import chain, islice
 from statistics import median
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from curation.dataset.attempts import TASKS, Attempt, Revoked, Run, with_claims, writing_as
-from curation.dataset.storage import Storage
 from curation.machine import cpu_count
+from curation.storage.attempts import TASKS, Attempt, Revoked, Run, with_claims, writing_as
+from curation.storage.storage import Storage
 from workers.cpu_clock import CpuClock, count_elsewhere
 from workers.node_check import NotShared, marked, unseen
 

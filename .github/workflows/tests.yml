@@ -38,7 +38,7 @@ jobs:
           - test-ci FOLDER=curation
           - test-ci FOLDER=model
           - test-ci FOLDER=pipelines
-          - test-ci FOLDER="deploy outside_trainers stored workers test_*.py"
+          - test-ci FOLDER="deploy networks outside_trainers stored workers test_*.py"
           - test-install VERSIONS=short
           - docs
           - lint-workflow
@@ -78,7 +78,7 @@ jobs:
           - test-long FOLDER=curation
           - test-long FOLDER=model
           - test-long FOLDER=pipelines
-          - test-long FOLDER="deploy outside_trainers stored workers"
+          - test-long FOLDER="deploy networks outside_trainers stored workers"
           - test-long FOLDER="test_*.py"
           - properties
           - sequences

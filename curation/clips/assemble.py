@@ -26,10 +26,10 @@ from curation.clips.mux import Sample, VideoTrack, _filtered, encoded_track, wri
 from curation.clips.plan import COPIED_CODECS
 from curation.clips.quantizer import Quantizers, coarsest_qp_of
 from curation.clips.sound import Sound
-from curation.video import bitstream
+from curation.video.bitstream import nal_units
+from curation.video.bitstream.packed import relabelled
 from curation.video.color import BT709
 from curation.video.info import VideoInfo
-from curation.video.packed import relabelled
 
 logger = logging.getLogger(__name__)
 
@@ -225,7 +225,7 @@ class Job:
         extradata, tag = self.stream.codec_context.extradata, None
         if self.codec == "mpeg4" and extradata is not None:
             extradata = relabelled(extradata)
-        if self.codec in bitstream.PARAMETER_SETS:
+        if self.codec in nal_units.PARAMETER_SETS:
             extradata, tag = self._spliced(pieces, samples)
         made = [[self._sample(_packet(each.data), each.pts, each.key) for each in piece] for piece in pieces]
         return self._video_track(self.stream, [*made[0], *samples, *made[1]], extradata, tag)
@@ -256,21 +256,21 @@ class Job:
     def _spliced(self, pieces: list[list[Encoded]], samples: list[Sample]) -> tuple[bytes | None, str | None]:
         """Make copied samples and pieces of H.264 or HEVC agree; gives extradata and sample entry."""
         codec, extradata = self.codec, self.stream.codec_context.extradata
-        size = bitstream.length_size(codec, extradata)
+        size = nal_units.length_size(codec, extradata)
         if not any(pieces):
             if codec == "hevc":
                 return None, "hvc1" if size and self.stream.codec_context.codec_tag == "hvc1" else "hev1"
             return None, "avc1" if size else "avc3"
-        film_sets = bitstream.parameter_sets(codec, extradata)
+        film_sets = nal_units.parameter_sets(codec, extradata)
         our_sets: list[bytes] = []
         in_band = codec == "hevc" or size is None
         for piece in pieces:
             for index, each in enumerate(piece):
-                nals = bitstream.undecorated(codec, bitstream.split(each.data, None))
-                sets = bitstream.parameter_sets(codec, bitstream.join(nals, None))
+                nals = nal_units.undecorated(codec, nal_units.split(each.data, None))
+                sets = nal_units.parameter_sets(codec, nal_units.join(nals, None))
                 our_sets += [nal for nal in sets if nal not in our_sets]
                 kept = nals if in_band else [nal for nal in nals if nal not in sets]
-                piece[index] = Encoded(bitstream.join(kept, size), each.pts, each.key)
+                piece[index] = Encoded(nal_units.join(kept, size), each.pts, each.key)
         if codec == "h264":
             return self._both_sets(film_sets, our_sets, size)
         self._sets_in_band(samples, film_sets, size, after_splice=bool(pieces[0]))
@@ -278,36 +278,36 @@ class Job:
 
     def _free_id(self) -> int:
         """Return the highest ID that the film's H.264 parameter sets do not use, if there is one."""
-        used = _h264_ids(bitstream.parameter_sets("h264", self.stream.codec_context.extradata))
+        used = _h264_ids(nal_units.parameter_sets("h264", self.stream.codec_context.extradata))
         return max(set(range(OUR_SPS_ID + 1)) - used, default=OUR_SPS_ID)
 
     def _both_sets(self, film: list[bytes], ours: list[bytes], size: int | None) -> tuple[bytes, str]:
         if self._free_id() in _h264_ids(film) or not film:
             raise ClipError("cannot_splice", f"{self.info.path}: it leaves no parameter set ID for re-encoded frames")
-        if any(bitstream.may_be_lossless(nal) for nal in film if bitstream.nal_type("h264", nal) == bitstream.H264_SPS):
+        if any(nal_units.may_be_lossless(nal) for nal in film if nal_units.nal_type("h264", nal) == nal_units.H264_SPS):
             # FFmpeg decodes what follows ours otherwise than alone, without an error.
             raise ClipError("cannot_splice", f"{self.info.path}: lossless frames cannot follow re-encoded ones")
         if size is None:
-            return bitstream.join([*film, *ours], None), "avc3"
-        return bitstream.avcc([*film, *ours], size), "avc1"
+            return nal_units.join([*film, *ours], None), "avc3"
+        return nal_units.avcc([*film, *ours], size), "avc1"
 
     def _sets_in_band(self, samples: list[Sample], film: list[bytes], size: int | None, *, after_splice: bool) -> None:
         """Put the film's parameter sets before every copied key frame that comes without them."""
-        types = bitstream.PARAMETER_SETS["hevc"]
+        types = nal_units.PARAMETER_SETS["hevc"]
         for index, sample in enumerate(samples):
             if not sample.key:
                 continue
-            nals = bitstream.split(bytes(sample.packet), size)
+            nals = nal_units.split(bytes(sample.packet), size)
             if index == 0 and after_splice:
-                nals = bitstream.cra_as_bla(nals)
-            if not all(any(bitstream.nal_type("hevc", nal) == kind for nal in nals) for kind in types):
-                nals = [*film, *(nal for nal in nals if bitstream.nal_type("hevc", nal) not in types)]
-            sample.packet = _packet(bitstream.join(nals, size))
+                nals = nal_units.cra_as_bla(nals)
+            if not all(any(nal_units.nal_type("hevc", nal) == kind for nal in nals) for kind in types):
+                nals = [*film, *(nal for nal in nals if nal_units.nal_type("hevc", nal) not in types)]
+            sample.packet = _packet(nal_units.join(nals, size))
 
 
 def _h264_ids(sets: list[bytes]) -> set[int]:
-    ids = {bitstream.sps_id(nal) for nal in sets if bitstream.nal_type("h264", nal) == bitstream.H264_SPS}
-    return ids | {bitstream.pps_id(nal) for nal in sets if bitstream.nal_type("h264", nal) == bitstream.H264_PPS}
+    ids = {nal_units.sps_id(nal) for nal in sets if nal_units.nal_type("h264", nal) == nal_units.H264_SPS}
+    return ids | {nal_units.pps_id(nal) for nal in sets if nal_units.nal_type("h264", nal) == nal_units.H264_PPS}
 
 
 def _ends_segment(info: VideoInfo, number: int) -> bool:

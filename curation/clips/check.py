@@ -8,9 +8,9 @@ import numpy as np
 
 from curation.clips.clip import ClipFailure, ClipSpan, EncodedClip
 from curation.plural import plural
+from curation.video.bitstream.order import OrderCheck, corrected_times
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
-from curation.video.order import OrderCheck, corrected_times
 from curation.video.timeline import usual_step
 
 

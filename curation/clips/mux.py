@@ -21,7 +21,7 @@ from av.video.stream import VideoStream
 
 from curation.clips.encode import Encoded
 from curation.clips.sound import Sound
-from curation.video import bitstream
+from curation.video.bitstream import nal_units
 from curation.video.color import Color
 
 
@@ -53,15 +53,15 @@ def encoded_track(
     codec: str, piece: Sequence[Encoded], time_base: Fraction, start_pts: int, end_pts: int
 ) -> VideoTrack:
     """The track of a clip whose frames were all encoded: parameter sets stand in the index alone."""
-    sets = bitstream.PARAMETER_SETS[codec]
+    sets = nal_units.PARAMETER_SETS[codec]
     samples = []
     for each in piece:
-        nals = bitstream.undecorated(codec, bitstream.split(each.data, None))
-        kept = [nal for nal in nals if bitstream.nal_type(codec, nal) not in sets]
-        samples.append(Sample(av.Packet(bitstream.join(kept, None)), each.pts - start_pts, each.key))
+        nals = nal_units.undecorated(codec, nal_units.split(each.data, None))
+        kept = [nal for nal in nals if nal_units.nal_type(codec, nal) not in sets]
+        samples.append(Sample(av.Packet(nal_units.join(kept, None)), each.pts - start_pts, each.key))
     # The first frame, opened as a video of its own, describes the stream to the muxer. The stream keeps it open.
     template = av.open(io.BytesIO(piece[0].data), "r", format=codec).streams.video[0]
-    extradata = bitstream.join(bitstream.parameter_sets(codec, piece[0].data), None)
+    extradata = nal_units.join(nal_units.parameter_sets(codec, piece[0].data), None)
     tag = "hvc1" if codec == "hevc" else "avc1"
     return VideoTrack(template, samples, time_base, end_pts - start_pts, Fraction(1), extradata, tag)
 

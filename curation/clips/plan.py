@@ -29,7 +29,7 @@ from numpy.typing import NDArray
 
 from curation.clips.clip import MODES, ClipSpan, Mode
 from curation.clips.layout import copied_end
-from curation.video import bitstream
+from curation.video.bitstream import nal_units
 from curation.video.fields import cadence
 from curation.video.info import VideoInfo
 from curation.video.probe import open_again, packets_of
@@ -329,12 +329,12 @@ def _idr_frames(info: VideoInfo) -> np.ndarray:
     container, stream = open_again(info)
     with container:
         try:
-            size = bitstream.length_size("h264", stream.codec_context.extradata)
+            size = nal_units.length_size("h264", stream.codec_context.extradata)
             for packet in packets_of(container, stream, times=info.corrected_times):
                 if packet.is_keyframe and packet.size:
                     at = packet.pts if packet.pts is not None else packet.dts
                     number = number_of.get(at) if at is not None else None
-                    if number is not None and bitstream.is_idr(bitstream.split(bytes(packet), size)):
+                    if number is not None and nal_units.is_idr(nal_units.split(bytes(packet), size)):
                         found.append(number)
         except (av.error.FFmpegError, ValueError):
             pass  # a broken header or tail; the clips that need it fail later, by name

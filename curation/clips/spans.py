@@ -20,9 +20,9 @@ from curation.errors import CannotDecode
 from curation.fetch.entry import Entry, Span, Time, frame_at, is_timecode
 from curation.fetch.identity import ID_BYTES
 from curation.plural import plural
-from curation.video._opening import open_video
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
+from curation.video.opening import open_video
 from curation.video.window import Window
 
 _CONTEXT_S = 0.5  # a span often starts a frame or two before a cut, which a detector finds only if it sees both shots

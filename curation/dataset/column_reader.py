@@ -8,12 +8,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset._byte_ranges import can_prefetch, prefetch
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.extra_columns import conformed, merged_schema, with_free_names
 from curation.dataset.footers import checked_chunks, open_parquet
 from curation.dataset.schema import VERSION
-from curation.dataset.storage import Storage
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.byte_ranges import can_prefetch, prefetch
+from curation.storage.storage import Storage
 
 _THREADED_ABOVE = 1000  # rows; for fewer, handing a hundred columns to threads doubles the time
 _EMPTY_DICTIONARY_BYTES = 24  # at most: a page's header, and an empty frame of Zstandard

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pyarrow.parquet as pq
 
-from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.storage import Storage
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 
 LOCATIONS = "exports/.locations"
 LATENTS_NOTE = "latents.json"

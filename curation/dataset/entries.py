@@ -12,11 +12,11 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.numbers import Mark, number_of
-from curation.dataset.plain_text import without_controls
 from curation.fetch.content_credentials import SOURCE_TYPE, UNKNOWN, combined_types
 from curation.fetch.entry import Entry, Span
 from curation.fetch.opt_out import COLUMN as OPT_OUT
+from curation.lists.numbers import Mark, number_of
+from curation.lists.plain_text import without_controls
 
 CAPTION = "caption_source"
 TYPES = {"boolean": pa.bool_(), "integer": pa.int64(), "number": pa.float64(), "text": pa.string()}

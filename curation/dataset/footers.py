@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from fsspec.spec import AbstractBufferedFile
 
-from curation.dataset.memory_cache import MemoryCache
-from curation.dataset.store_cache import content_key
+from curation.storage.memory_cache import MemoryCache
+from curation.storage.store_cache import content_key
 
 _TAIL_BYTES = 8  # the footer's length, and "PAR1"
 _LARGEST_BYTES = 512 << 10

@@ -14,11 +14,11 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import add_member
 from curation.dataset.shard_listing import INDEX, TAR, Entry, shard_id, stored_id
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 
 _MEMBERS = ("mp4", "json", "txt")
 _Row = dict[str, Any]

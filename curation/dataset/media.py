@@ -11,9 +11,9 @@ from typing import Any
 
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.dataset._byte_ranges import ByteRange, nearby_runs
 from curation.dataset.parts import read_parts
-from curation.dataset.storage import Storage
+from curation.storage.byte_ranges import ByteRange, nearby_runs
+from curation.storage.storage import Storage
 
 _GAP_BYTES = 128 << 10  # between two clips; to fetch it takes a store less time than another request
 

@@ -4,9 +4,9 @@ import json
 import os
 from dataclasses import asdict, dataclass, field
 
-from curation.dataset.storage import Storage
 from curation.fetch.location import local_path, local_uri
 from curation.fetch.store_urls import canonical
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 
 NAME = "parts.json"

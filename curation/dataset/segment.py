@@ -17,8 +17,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset.schema import CLIPS
-from curation.dataset.storage import Storage
 from curation.scoring.finished_clip import FinishedClip
+from curation.storage.storage import Storage
 
 _BLOCK = tarfile.BLOCKSIZE
 _VECTORS = ("embedding", "fingerprint", "copy_signature")

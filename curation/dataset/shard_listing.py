@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import parse_record
 
 FILE = "index.json"

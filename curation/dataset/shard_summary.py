@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 
 NAME = "summary.parquet"
 FROM_SHARDS = 256

@@ -21,7 +21,7 @@ import numpy as np
 import pyarrow as pa
 from pydantic import TypeAdapter, ValidationError
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 
 FOLDER = ".steps"
 _IDLE = f"{FOLDER}/idle"

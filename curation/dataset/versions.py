@@ -24,7 +24,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset import shard_summary
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.shard_listing import (
     INDEX,
     SPLITS,
@@ -42,8 +41,9 @@ from curation.dataset.shard_listing import (
     version_of,
     write_listing,
 )
-from curation.dataset.storage import Storage
-from curation.dataset.store_cache import afresh
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
+from curation.storage.store_cache import afresh
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 FOLDER = "versions"

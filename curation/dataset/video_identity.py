@@ -1,8 +1,10 @@
 """Which rows are of the same video. A `source_id` also covers the time spans of a list, so it cannot tell."""
 
 from collections.abc import Mapping
+from hashlib import blake2b
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -35,3 +37,10 @@ def file_keys(sources: pa.Table) -> pa.ChunkedArray:
     listed_path = pc.if_else(pc.not_equal(sources["input_hash"], 0), path, None)
     content = pc.coalesce(sources["checksum"].cast(pa.string()), listed_path)
     return pc.binary_join_element_wise(sources["size_bytes"].cast(pa.string()), content, "/")
+
+
+def draws_of(source_ids: pa.Array | pa.ChunkedArray) -> np.ndarray:
+    """For each row a number in [0, 1) that only its source decides. Changing this changes every user's split."""
+    unique = pc.unique(source_ids)
+    digests = b"".join(blake2b(str(each).encode(), digest_size=4).digest() for each in unique.to_pylist())
+    return np.asarray(np.frombuffer(digests, "<u4")[np.asarray(pc.index_in(source_ids, unique), np.int64)] / 2**32)

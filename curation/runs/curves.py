@@ -13,8 +13,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from pyarrow import json as arrow_json
 
-from curation.dataset.storage import Storage
 from curation.runs.files import CURVES, METRICS
+from curation.storage.storage import Storage
 
 DRAWN = (
     *("loss", "held_out/loss", "held_out_ema/loss", "skipped", "grad_norm", "learning_rate"),

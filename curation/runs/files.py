@@ -4,7 +4,7 @@ import hashlib
 import re
 from collections.abc import Collection
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 
 METRICS = "metrics.jsonl"
 CURVES = "curves.parquet"

@@ -3,7 +3,7 @@
 import json
 from dataclasses import asdict, dataclass, field
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import parse_record
 
 ORDER = "sample.json"

@@ -5,8 +5,8 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from curation.dataset.storage import Storage
 from curation.runs.files import SAMPLES
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 VIDEO_NAME = re.compile(r"step-(?P<step>\d+)-(?P<clip>[^/]*)-(?P<place>\d+)\.mp4")

@@ -21,13 +21,13 @@ from curation.cuts.ranges import Range
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.segment import Segment
 from curation.dataset.steps import Steps
-from curation.decisions.matching import apply_gates
 from curation.errors import CannotDecode
 from curation.fetch.content_credentials import SOURCE_TYPE, combined_types
 from curation.fetch.entry import Entry
+from curation.rules.matching import apply_gates
 from curation.scorers.built_in import built_in_scorers
 from curation.scorers.frames import ClipFrames
-from curation.scorers.overlays._crop import aligned_columns
+from curation.scorers.overlays.crop import aligned_columns
 from curation.scorers.overlays.overlays import SourceLayout
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.finished_clip import FinishedClip

@@ -6,7 +6,7 @@ from typing import cast
 
 from curation.clips.clip import Mode
 from curation.cuts.ranges import RANGE_FRAMES
-from curation.decisions.rules import Rule
+from curation.rules.rules import Rule
 from curation.scorers.built_in import SCORERS
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES
 from curation.weights.registry import Choice

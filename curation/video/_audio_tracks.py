@@ -18,8 +18,8 @@ from av.container import InputContainer
 from av.stream import Disposition
 
 from curation.video._container import other_programs
-from curation.video._opening import open_video
 from curation.video.info import AudioInfo, Note
+from curation.video.opening import open_video
 
 _DISCOVERED = ("mpegts", "mpeg", "flv")  # containers in which only its packets reveal a track, or its format
 _PROBE_MARGIN_BYTES = 5_000_000  # libav's default `probesize`

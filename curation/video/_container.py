@@ -12,8 +12,8 @@ from dataclasses import dataclass
 import av
 from av.container import InputContainer
 
-from curation.video._opening import open_video
 from curation.video.crop import Margins
+from curation.video.opening import open_video
 
 _LOG_LOCK = threading.Lock()  # the log's level is the whole process's
 _WITH_PROJECTIONS = ("mov", "matroska")

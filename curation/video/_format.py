@@ -15,7 +15,7 @@ from av.video.codeccontext import VideoCodecContext
 from av.video.frame import VideoFrame
 
 from curation.errors import CannotDecode
-from curation.video import bitstream
+from curation.video.bitstream import nal_units
 from curation.video.color import UNSUPPORTED_MATRICES, Color
 
 MAX_PIXELS, MAX_SIDE_PX = 8192 * 8192, 16384
@@ -144,10 +144,10 @@ def _header(codec: str, packet: memoryview, extradata: bytes | None) -> bytes:
     """The bytes of a key frame that state its format; empty if it has none, or the codec is not known here."""
     head = bytes(packet[:_HEADER_BYTES])
     with suppress(ValueError, IndexError):  # damage
-        if codec in bitstream.PARAMETER_SETS:
-            kind = bitstream.H264_SPS if codec == "h264" else bitstream.HEVC_SPS
-            nals = bitstream.split(head, bitstream.length_size(codec, extradata))
-            return b"".join(nal for nal in nals if bitstream.nal_type(codec, nal) == kind)
+        if codec in nal_units.PARAMETER_SETS:
+            kind = nal_units.H264_SPS if codec == "h264" else nal_units.HEVC_SPS
+            nals = nal_units.split(head, nal_units.length_size(codec, extradata))
+            return b"".join(nal for nal in nals if nal_units.nal_type(codec, nal) == kind)
         if codec in _FIXED_HEADERS:
             return head[_FIXED_HEADERS[codec]]
         if codec in _MPEG_HEADERS:

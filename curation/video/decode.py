@@ -19,11 +19,11 @@ from av.video.stream import VideoStream
 
 from curation.errors import CannotDecode
 from curation.video._format import DECODER_LIMIT
+from curation.video.bitstream.vp9 import without_loop_filter
 from curation.video.color import interpreted
 from curation.video.crop import Cropper
 from curation.video.info import VideoInfo
 from curation.video.probe import open_again, packets_of
-from curation.video.vp9 import without_loop_filter
 
 Skip = Literal["nothing", "nonref", "bidir", "nonkey"]
 SKIPS: tuple[Skip, ...] = ("nothing", "nonref", "bidir", "nonkey")  # each leaves out more than the one before

@@ -9,7 +9,7 @@ import numpy as np
 from av.video.frame import VideoFrame
 
 from curation.errors import CannotDecode
-from curation.video.bitstream import Bits
+from curation.video.bitstream.nal_units import Bits
 
 _FLAT = ("rectilinear",)
 _SEI_PROJECTIONS = {150: "equirectangular", 151: "cubemap", 152: "fisheye"}  # payload types in H.264 and HEVC

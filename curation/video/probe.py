@@ -25,16 +25,16 @@ from curation.plural import plural
 from curation.video._audio_tracks import audio_info, choose_audio
 from curation.video._container import stated_about
 from curation.video._format import Format, FormatChanges, check_supported, first_frame, with_extradata
-from curation.video._headers import Keyframes
-from curation.video._opening import open_video as open_video
+from curation.video.bitstream.headers import Keyframes
+from curation.video.bitstream.order import OrderCheck, corrected_times, retimed
+from curation.video.bitstream.packed import unpacked
+from curation.video.bitstream.references import BFrameReferences, after_losses, may_have_fields, with_paired_fields
 from curation.video.color import Color
 from curation.video.crop import usable_crop, with_left_margin
 from curation.video.frame_rate import FrameTimes, find_rate
 from curation.video.info import Note, VideoInfo, _in_format
 from curation.video.not_flat import layout_of_tags, projection_of_tags, refuse_dolby_vision
-from curation.video.order import OrderCheck, corrected_times, retimed
-from curation.video.packed import unpacked
-from curation.video.references import BFrameReferences, after_losses, may_have_fields, with_paired_fields
+from curation.video.opening import open_video as open_video
 from curation.video.timeline import continued, is_gap, usual_step
 
 _UNTIMED_SHARE = 0.1  # of frames without a time, which are left out: more are not passed over in silence

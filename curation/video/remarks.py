@@ -7,9 +7,9 @@ import av
 from av.video.stream import VideoStream
 
 from curation.errors import CannotDecode
-from curation.video._opening import film_streams
 from curation.video.info import VideoInfo
 from curation.video.not_flat import refuse_projection, refuse_stereo
+from curation.video.opening import film_streams
 from curation.video.probe import open_again, packets_of
 
 _SUFFIXES = {

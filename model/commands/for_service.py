@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from curation.cluster.nodes import RayNode
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy, check_weight_files
 from curation.fetch.location import expand_braces
+from curation.storage.storage import Storage
 from model.data.buckets import Bucket
 from model.data.shards import DataError, _opened, find_shards, folder_of
 from model.errors import ModelDirectoryError

@@ -16,10 +16,10 @@ import click
 import torch
 from torch import Tensor
 
-from curation.dataset.lists import ListError, NoColumn
-from curation.dataset.lists import read_list as read_rows
 from curation.fetch.location import on_disk
 from curation.fetch.path_option import LocalPath
+from curation.lists.reader import ListError, NoColumn
+from curation.lists.reader import read_list as read_rows
 from curation.plural import agreeing, plural
 from model.commands import sample_options as option
 from model.commands.sample_options import DTYPES, SharedOptions, TaskCommand, shared, task_option
@@ -370,7 +370,7 @@ def read_list(path: Path, *, column: str, seed: int, also: str | None = None) ->
         also: the other of the two columns, if the model takes that too.
 
     Raises:
-        click.UsageError: not such a list (`curation.dataset.lists`), a name twice or that can be no file name, an image
+        click.UsageError: not such a list (`curation.lists.reader`), a name twice or that can be no file name, an image
             that is not there. Images are named from the list's own folder.
     """
 

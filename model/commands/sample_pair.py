@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 
 from curation.cluster.connection import cluster
-from curation.dataset.storage import Storage
 from curation.runs.files import step_folder
 from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder, step_video
+from curation.storage.storage import Storage
 
 
 def write_pair(folder: str) -> str | None:

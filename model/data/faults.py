@@ -10,9 +10,9 @@ import time
 from collections.abc import Callable, Iterator
 from typing import TypeVar
 
-from curation.dataset.attempts import Revoked
 from curation.dataset.shard_listing import VersionError
 from curation.fetch.failures import is_refusal
+from curation.storage.attempts import Revoked
 from curation.stored_records import NewerFormat
 
 log = logging.getLogger("clipmill.train")

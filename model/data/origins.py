@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from curation.dataset.copies import LATENTS_NOTE, note_copy
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.input_storage import InputStorage
 from model.data.shards import DataError, folder_of

@@ -16,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.clips.mask import MASK
+from curation.dataset.video_identity import draws_of
 from curation.stored_records import parse_record
 from model.data.input_storage import InputStorage
 from model.data.origins import datasets_behind
@@ -87,8 +88,6 @@ def on_validation_side(table: SampleTable, held_out: Sequence[str]) -> np.ndarra
     shards = [number for number, url in enumerate(table.urls) if fractions.get(folder_of(url))]
     found = [np.zeros(0, np.int64)]
     for shard, index in zip(shards, table.indexes(shards), strict=True):
-        from curation.decisions.videos import draws_of  # imports DuckDB, which most runs do not need
-
         url = table.urls[shard]
         draws = draws_of(pa.array(videos_of(url, index), pa.string()))
         found.append(table.starts[shard] + np.flatnonzero(draws < fractions[folder_of(url)]))

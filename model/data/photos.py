@@ -16,9 +16,9 @@ from typing import Any
 
 import pyarrow as pa
 
-from curation.dataset.encodings import encoding_of
-from curation.dataset.storage import REQUESTS_AT_ONCE
+from curation.lists.encodings import encoding_of
 from curation.plural import plural
+from curation.storage.storage import REQUESTS_AT_ONCE
 from model.data.decode import CannotRead, upright_size
 from model.data.input_storage import InputStorage
 from model.data.retrying_storage import RetryingFile

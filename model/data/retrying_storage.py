@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from model.data.faults import retry
 
 _Result = TypeVar("_Result")

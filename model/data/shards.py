@@ -34,12 +34,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.shard_summary import FACTS, facts_of_export, roles
-from curation.dataset.storage import DESKTOP_FILES
 from curation.fetch.location import expand_braces
 from curation.plural import agreeing, plural
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import DESKTOP_FILES
 from model.data.decode import measured_facts
 from model.data.faults import is_passing, retry
 from model.data.held import held_shard, list_held

@@ -19,12 +19,12 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.data_files import read_yaml
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.shard_listing import INDEX, SPLITS, TAR, Entry, Listing, inside, totals, with_rows, write_listing
 from curation.dataset.shard_summary import BLOCK_SHARDS
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
 from curation.plural import plural
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 from model.data.faults import is_passing
 from model.data.shards import DataError
 
@@ -62,7 +62,7 @@ def subset_index(versions: Versions, source: str, name: str) -> Hold:
     hold = Hold(f"subset-{version}", version, "cache")
     if made := versions.hold(hold.name):
         return made
-    from curation.decisions.repairs import repairs_of  # imports DuckDB, which most runs do not need
+    from curation.rules.repairs import repairs_of  # imports DuckDB, which most runs do not need
 
     export = shlex.join(["clipmill", "export", storage.root, "--decision"])
     own_shards = f"or give {name} shards of its own: {export} {name}"
@@ -128,8 +128,8 @@ def _subset(versions: Versions, listing: Listing, decision: _Decision) -> tuple[
 
 
 def _validation_fraction(decision: _Decision) -> float:
-    from curation.decisions.rules import read_share
-    from curation.decisions.sampling_rules import SPLIT
+    from curation.rules.rules import read_share
+    from curation.rules.sampling_rules import SPLIT
 
     split = decision.record["rules"].get(SPLIT)
     return float(read_share(split["rule"]["fraction"], SPLIT)) if split else 0.0

@@ -24,8 +24,8 @@ import pyarrow.parquet as pq
 
 from curation.dataset import shard_summary
 from curation.dataset.shard_summary import BLOCK_SHARDS, FROM_SHARDS, Block, Quantiles
-from curation.dataset.storage import Storage
 from curation.plural import agreeing, plural
+from curation.storage.storage import Storage
 from model.data.faults import is_passing
 from model.data.held import list_held
 from model.data.input_storage import InputStorage

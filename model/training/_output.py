@@ -21,8 +21,8 @@ from typing import Any
 
 import torch.distributed as dist
 
-from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
+from curation.storage.storage import Storage
 from model.data.retrying_storage import RetryingStorage
 from model.training.output_lock import confirm_current, guarded
 from model.training.run_file.config_file import ConfigError

@@ -12,9 +12,9 @@ from pathlib import Path, PurePath
 import torch
 from safetensors import SafetensorError
 
-from curation.dataset.storage import Storage
 from curation.plural import plural
 from curation.runs.files import STEPS, saved_steps, step_folder
+from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from curation.version import __version__
 from model.data.faults import is_passing

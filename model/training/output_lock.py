@@ -1,6 +1,6 @@
 """Only the newest attempt of a run may write to its output.
 
-The first rank owns it (`curation.dataset.owner`), and all ranks write through its claim. An attempt that its launcher
+The first rank owns it (`curation.storage.locks`), and all ranks write through its claim. An attempt that its launcher
 has given up may be frozen with the lock in its hand, so the next attempt of the same run takes the lock from it.
 `.attempt.json` names that run, and its number tells a rank, also one of version 0.9, that it has been replaced.
 """
@@ -14,9 +14,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeVar
 
-from curation.dataset import attempts
-from curation.dataset.owner import Held, owned
-from curation.dataset.storage import Storage
+from curation.storage import attempts
+from curation.storage.locks import Held, owned
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import is_passing, retry
 from model.training._groups import on_first_rank

@@ -15,8 +15,8 @@ from typing import Any
 import torch
 import torch.distributed as dist
 
-from curation.dataset.storage import Storage
 from curation.runs.files import DATASETS, caption_files_of
+from curation.storage.storage import Storage
 from curation.stored_records import parse_record
 from model._device import available_memory
 from model.data.faults import is_passing

@@ -25,10 +25,10 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from curation.dataset.storage import Storage
 from curation.dataset.trigger_word import with_placeholder_filled
 from curation.runs.files import SAMPLES
 from curation.runs.videos import delete_files_showing
+from curation.storage.storage import Storage
 from model.data._splits import held_out_folders
 from model.data.buckets import nearest_size
 from model.data.dataset import ClipDataset, Source

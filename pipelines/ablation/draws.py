@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
 
-from curation.decisions.rules import Rule, Rules, RulesError, write_share
 from curation.plural import plural
+from curation.rules.rules import Rule, Rules, RulesError, write_share
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores

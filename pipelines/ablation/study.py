@@ -24,7 +24,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.copies import note_copy
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
-from curation.decisions.rules import write_share
+from curation.rules.rules import write_share
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.ablation.draws import SHARES, Draw, DrawError, ablate, draw
 from pipelines.ablation.trials import Load, Progress, Start, TrialError, last_word, run_trials

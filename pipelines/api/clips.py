@@ -108,7 +108,7 @@ class Clips(catalog.Clips):
             ValueError: the export is not possible; the message says why.
         """
         from pipelines.spec.changes import job_models
-        from pipelines.trainers.all import TRAINERS  # brings the encoders
+        from pipelines.trainers.formats.all import TRAINERS  # brings the encoders
         from pipelines.trainers.run import Order, export_for
 
         if trainer not in TRAINERS:

@@ -11,10 +11,10 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Any, TypeVar
 
-from curation.dataset.attempts import OWNER, TASKS, Revoked, claimed, revoke_runs
-from curation.dataset.owner import Held, owned, tidying
-from curation.dataset.storage import Storage
-from curation.dataset.store_cache import afresh
+from curation.storage.attempts import OWNER, TASKS, Revoked, claimed, revoke_runs
+from curation.storage.locks import Held, owned, tidying
+from curation.storage.storage import Storage
+from curation.storage.store_cache import afresh
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.tables.locks import Busy, exclusive
 from pipelines.catalog.tables.unfinished import JOB, MERGE, REMOVAL

@@ -15,8 +15,8 @@ import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
 
-from curation.dataset.attempts import lost_files, revoke_runs
-from curation.dataset.store_cache import afresh, as_listed
+from curation.storage.attempts import lost_files, revoke_runs
+from curation.storage.store_cache import afresh, as_listed
 from pipelines import hooks
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.tables.commit import finish_compaction

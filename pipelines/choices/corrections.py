@@ -17,7 +17,6 @@ from curation.clips.clean_range import clean_range
 from curation.clips.correction import MANUAL_CROP, PART, WHOLE_FRAME, Footage, correction_of, stored_parts
 from curation.clips.delivery import COLUMNS, SMALLEST_PX, Delivery, even_span, plan_delivery
 from curation.dataset.segment import PRUNED
-from curation.decisions.videos import clips_of_sources
 from curation.errors import CannotDecode
 from curation.plural import plural
 from pipelines.catalog.dataset import DatasetError
@@ -26,6 +25,7 @@ from pipelines.catalog.queries.clip_list import places_of
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.corrected_rows import JOINED, Row, corrected_rows_of, leaves_clean_range, read_footage
 from pipelines.catalog.rows.journal import CROP, FOOTAGE, JUDGED_CROP, NOTES, VIDEO, Change, Values
+from pipelines.catalog.scores.videos import clips_of_sources
 from pipelines.catalog.tables.media import frame_times
 from pipelines.catalog.transaction import transaction
 from pipelines.choices import clip_changes

@@ -15,9 +15,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.numbers import EXACT_FLOATS
-from curation.decisions.columns import BUILT_IN, RESERVED, filterable, is_joined
+from curation.lists.numbers import EXACT_FLOATS
 from curation.plural import plural
+from curation.rules.columns import BUILT_IN, RESERVED, filterable, is_joined
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.corrected_columns import fitting, read_column_values, write_column_values
 from pipelines.catalog.rows.corrected_rows import CorrectedRows

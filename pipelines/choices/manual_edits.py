@@ -5,9 +5,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from curation.decisions.by_part import Scores
-from curation.decisions.choices import choices_of, with_changes
-from curation.decisions.rules import DECISION_NAME, Rules, parse_rules
+from curation.rules.choices import choices_of, with_changes
+from curation.rules.rules import DECISION_NAME, Rules, parse_rules
 from curation.scorers.captions.kinds import EDITED, clip_caption
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import (
@@ -30,6 +29,7 @@ from pipelines.catalog.rows.journal import (
     conflict_warnings,
     counted,
 )
+from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.transaction import transaction
 from pipelines.choices import corrections
 from pipelines.choices.clip_changes import changing

@@ -11,8 +11,8 @@ import pyarrow as pa
 
 from curation.clips.delivery import COLUMNS, plan_delivery
 from curation.clips.mask import OVERLAY_BOXES
-from curation.decisions.repairs import limit_of, masks_overlays
-from curation.decisions.rules import parse_rules
+from curation.rules.repairs import limit_of, masks_overlays
+from curation.rules.rules import parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision, saved_name
 from pipelines.catalog.decisions.row_updates import saved_rows

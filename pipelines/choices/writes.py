@@ -15,12 +15,8 @@ import pyarrow as pa
 
 from curation.dataset.schema import FOUND
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.by_part import Scores
-from curation.decisions.copies import copies_of
-from curation.decisions.decide import TABLE
-from curation.decisions.part_scores import PartScores
-from curation.decisions.rules import DECISION_NAME, Rule, Rules, RulesError
-from curation.decisions.sampling_rules import COPIES
+from curation.rules.rules import DECISION_NAME, Rule, Rules, RulesError
+from curation.rules.sampling_rules import COPIES
 from curation.stored_records import parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import (
@@ -37,8 +33,12 @@ from pipelines.catalog.decisions.sets import SET
 from pipelines.catalog.queries.cache import Catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.rows.journal import Change
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.tables.unfinished import WRITES
 from pipelines.catalog.transaction import transaction
+from pipelines.catalog.verdicts.copies import copies_of
+from pipelines.catalog.verdicts.decide import TABLE
 from pipelines.choices import by_clip
 from pipelines.choices.by_clip import Fields
 from pipelines.choices.footage import rule

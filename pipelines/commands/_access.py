@@ -5,14 +5,14 @@ from typing import TYPE_CHECKING
 import click
 
 if TYPE_CHECKING:
-    from pipelines.dashboard.proxy import PublicUrl
-    from pipelines.service.tokens import TokenStore
+    from pipelines.dashboard.common.proxy import PublicUrl
+    from pipelines.service.auth.tokens import TokenStore
 
 
 def _parse(context: click.Context, option: click.Parameter, text: str | None) -> "PublicUrl | None":
     if text is None:
         return None
-    from pipelines.dashboard.proxy import PublicUrl
+    from pipelines.dashboard.common.proxy import PublicUrl
 
     try:
         return PublicUrl.parse(text)
@@ -32,7 +32,7 @@ public_url_option = click.option(
 def open_tokens(why_needed: str) -> "TokenStore":
     """Return the tokens. If there is a reason to need one and none is valid, say so and exit."""
     from pipelines.commands.curate import refuse
-    from pipelines.service.tokens import TokenError, TokenStore, default_path
+    from pipelines.service.auth.tokens import TokenError, TokenStore, default_path
 
     tokens = TokenStore(default_path())
     try:

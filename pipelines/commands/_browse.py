@@ -10,9 +10,6 @@ import numpy as np
 
 from curation.clips import clean_range
 from curation.dataset.schema import scores_of
-from curation.decisions.by_part import Scores, as_set
-from curation.decisions.reasons import Bound, choices, crop_limit, reasons, why
-from curation.decisions.trims import delivered_s
 from curation.fetch.member import file_name
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scorers.transcript.writing import clip_transcript
@@ -21,6 +18,9 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.clip_list import places_of
 from pipelines.catalog.rows.journal import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
+from pipelines.catalog.scores.by_part import Scores, as_set
+from pipelines.catalog.scores.trims import delivered_s
+from pipelines.catalog.verdicts.reasons import Bound, choices, crop_limit, reasons, why
 from pipelines.catalog.words.display import delivered_time
 from pipelines.catalog.words.formatting import clock, score
 from pipelines.catalog.words.reasons import reasons_words

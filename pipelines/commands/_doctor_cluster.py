@@ -9,9 +9,9 @@ from contextlib import ExitStack, suppress
 import click
 
 from curation.cluster.connection import NO_RAY, ClusterError, cluster
-from curation.dataset.storage import Storage
 from curation.fetch.location import local_uri
 from curation.plural import plural
+from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from curation.weights.registry import choose
 from pipelines.commands.curate import refuse

@@ -13,8 +13,8 @@ import pyarrow.parquet as pq
 from pyarrow import csv
 from pyarrow import json as arrow_json
 
-from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.storage import Storage
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.words.formatting import count, counted
 from pipelines.changes.join import join

@@ -4,8 +4,8 @@ import shlex
 
 import click
 
-from curation.decisions.trims import recorded_yield_s
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.scores.trims import recorded_yield_s
 from pipelines.catalog.words.formatting import clip_count, clock, count
 from pipelines.changes.merging.merge import Merged, Options, merge
 from pipelines.commands.curate import running

@@ -8,8 +8,8 @@ from contextlib import ExitStack, contextmanager
 import click
 
 from curation.cluster.connection import NO_RAY, ClusterError, cluster
-from curation.dataset.storage import Storage
 from curation.plural import plural
+from curation.storage.storage import Storage
 from pipelines.catalog.tables.tasks import showing
 from workers.tasks import using
 

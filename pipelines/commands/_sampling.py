@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
-from curation.decisions.rules import Rules, parse_rule, parse_validation
-from curation.decisions.sampling_rules import BALANCE, SPLIT
+from curation.rules.rules import Rules, parse_rule, parse_validation
+from curation.rules.sampling_rules import BALANCE, SPLIT
 from pipelines.catalog.words.formatting import clip_count, clock, count, percent, rule_words
 
 _OPTIONS = (

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.tables.unfinished import check_finished

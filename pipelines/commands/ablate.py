@@ -11,10 +11,10 @@ from typing import Any
 import click
 
 from curation.cluster.connection import ClusterError, cluster
-from curation.decisions.choices import choices_of, with_changes
-from curation.decisions.rules import Rules, parse_rules
 from curation.fetch.path_option import LocalPath
 from curation.plural import plural
+from curation.rules.choices import choices_of, with_changes
+from curation.rules.rules import Rules, parse_rules
 from pipelines.ablation import page, raters
 from pipelines.ablation.page import FEW_FILMS
 from pipelines.ablation.study import Asked, Outcome, Study, StudyError, prepare, run

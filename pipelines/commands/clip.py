@@ -17,9 +17,9 @@ from curation.clips.mark import MARK, has_mark
 from curation.clips.plan import Plan, plan
 from curation.cuts import detector
 from curation.cuts.cut import CutDetector
-from curation.dataset.quantities import seconds
 from curation.errors import CannotDecode
 from curation.fetch.path_option import LocalPath
+from curation.lists.quantities import seconds
 from curation.plural import plural
 from curation.source import MOTION_FPS, damage_in
 from curation.video.combing import CombWatch

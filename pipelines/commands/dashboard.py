@@ -12,7 +12,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.commands._access import open_tokens, public_url_option
 
 if TYPE_CHECKING:
-    from pipelines.dashboard.proxy import PublicUrl
+    from pipelines.dashboard.common.proxy import PublicUrl
 
 
 @click.command("dashboard")
@@ -28,7 +28,7 @@ def dashboard_command(datasets: tuple[str, ...], port: int, public: "PublicUrl |
 
     Behind a proxy, give --public-url, and log in with a token of `clipmill token make`.
     """
-    from pipelines.dashboard.run_page.folder import is_run
+    from pipelines.dashboard.run.folder import is_run
 
     runs = []
     for dataset in datasets:
@@ -43,7 +43,7 @@ def dashboard_command(datasets: tuple[str, ...], port: int, public: "PublicUrl |
             sys.exit(2)
     guard = None
     if public is not None:
-        from pipelines.service.login import require_login
+        from pipelines.service.auth.login import require_login
 
         tokens = open_tokens(f"{public} can be reached from other machines")
         guard = partial(require_login, tokens=tokens, https=public.is_https)
@@ -55,7 +55,7 @@ def dashboard_command(datasets: tuple[str, ...], port: int, public: "PublicUrl |
             click.echo(f"error: port {port} is taken; choose another with --port, or --port 0 for any", err=True)
             sys.exit(2)
         port = probe.getsockname()[1]
-    from pipelines.dashboard.registry import Runs
+    from pipelines.dashboard.common.registry import Runs
     from pipelines.dashboard.server import serve  # takes seconds, for which nobody waits to be refused
 
     first_page = f"r/{quote(next(iter(Runs(runs).listed())))}" if datasets[0] in runs else ""

@@ -14,16 +14,13 @@ import duckdb
 from curation.data_files import read_yaml
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.parts import partial_notice
-from curation.dataset.quantities import size_bytes
 from curation.dataset.schema import BY_HAND, Score
-from curation.dataset.store_cache import as_listed
-from curation.decisions import presets
-from curation.decisions.mixed_versions import mixed_version_warnings
-from curation.decisions.reasons import KEPT_BY_HAND
-from curation.decisions.rules import EXTENDS, Rules, RulesError, parse_rules
-from curation.decisions.sampling_rules import BALANCE, SPLIT
-from curation.decisions.trims import recorded_yield_s
 from curation.fetch.path_option import LocalPath
+from curation.lists.quantities import size_bytes
+from curation.rules import presets
+from curation.rules.rules import EXTENDS, Rules, RulesError, parse_rules
+from curation.rules.sampling_rules import BALANCE, SPLIT
+from curation.storage.store_cache import as_listed
 from pipelines.ablation.draws import ablate
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.diff import diff
@@ -38,8 +35,11 @@ from pipelines.catalog.decisions.files import (
 from pipelines.catalog.decisions.given_rules import preset_rules, rules_of_data
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.scores.trims import recorded_yield_s
+from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 from pipelines.catalog.tables.read import raise_if_damaged
 from pipelines.catalog.transaction import transaction
+from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND
 from pipelines.catalog.words.filters import recorded_filters
 from pipelines.catalog.words.formatting import by_hand_words, clock, count, counted, percent, repair_words, rule_words
 from pipelines.catalog.words.formatting import size as file_size

@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from curation.dataset.quantities import size_bytes, write_bytes
 from curation.fetch.path_option import LocalPath
+from curation.lists.quantities import size_bytes, write_bytes
 from pipelines.commands._access import open_tokens, public_url_option
 from pipelines.commands._ray_dashboard import use_dashboard
 from pipelines.commands.curate import refuse
 from pipelines.job.cluster.ray_jobs import DEFAULT_ADDRESS
-from pipelines.service.record import UPLOAD_LIMIT
+from pipelines.service.jobs.record import UPLOAD_LIMIT
 
 if TYPE_CHECKING:
-    from pipelines.dashboard.proxy import PublicUrl
+    from pipelines.dashboard.common.proxy import PublicUrl
 
 _SETTINGS = {"help_option_names": ["-h", "--help"]}
 
@@ -70,7 +70,7 @@ def serve_command(
     from pipelines.job.cluster.ray_jobs import RayJobs
     from pipelines.job.output import locked
     from pipelines.service.app import LOOPBACK, serve
-    from pipelines.service.jobs import Jobs
+    from pipelines.service.jobs.manager import Jobs
 
     why_needed = ""
     if require_token:
@@ -126,8 +126,8 @@ def token_command() -> None:
 )
 def make(name: str, role: str, days: float | None) -> None:
     """Make a token for NAME and print it. It is not shown again."""
-    from pipelines.service.record import is_job_id
-    from pipelines.service.tokens import TokenError, TokenStore, default_path
+    from pipelines.service.auth.tokens import TokenError, TokenStore, default_path
+    from pipelines.service.jobs.record import is_job_id
 
     if not is_job_id(name):
         refuse(f"{name!r} is not a name: letters, digits, '_', '.' and '-', at most 100")
@@ -141,7 +141,7 @@ def make(name: str, role: str, days: float | None) -> None:
 @click.argument("name")
 def revoke(name: str) -> None:
     """Revoke NAME's token. A running service refuses it from the next request on."""
-    from pipelines.service.tokens import TokenError, TokenStore, default_path
+    from pipelines.service.auth.tokens import TokenError, TokenStore, default_path
 
     try:
         TokenStore(default_path()).revoke(name)
@@ -153,7 +153,7 @@ def revoke(name: str) -> None:
 @token_command.command("list")
 def list_tokens() -> None:
     """Print name, role and expiry of every token."""
-    from pipelines.service.tokens import TokenError, TokenStore, default_path
+    from pipelines.service.auth.tokens import TokenError, TokenStore, default_path
 
     try:
         for token in TokenStore(default_path()).tokens():

@@ -239,7 +239,7 @@ def _run_file(path: str) -> str | None:
 
 def _show_status_on_ray(job: RayJob, stack: bool) -> None:
     """Ray knows the state alone. The rest is in the dataset, if this machine can read it."""
-    from curation.dataset.storage import Storage
+    from curation.storage.storage import Storage
     from pipelines.job.status.live import read_live
 
     click.echo(job.status)

@@ -10,7 +10,7 @@ from click.core import ParameterSource
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.words.formatting import clock, count, counted, percent
-from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.formats.all import TRAINERS
 
 if TYPE_CHECKING:
     from pipelines.trainers.plan import ExportPlan

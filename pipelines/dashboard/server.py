@@ -12,35 +12,35 @@ from nicegui import app as pages
 from nicegui import ui
 
 from curation.dataset.column_reader import SchemaError
-from curation.decisions.decide import can_mask
-from curation.decisions.mixed_versions import mixed_version_warnings
-from curation.decisions.rules import Rules, RulesError
+from curation.rules.rules import Rules, RulesError
 from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
+from pipelines.catalog.verdicts.decide import can_mask
 from pipelines.catalog.words import formatting
-from pipelines.dashboard._balance_page import BalancePage
-from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard._job_notice import JobNotice, outdated_notice, read_job
-from pipelines.dashboard._marks_page import MarksPage
-from pipelines.dashboard._page_work import query
-from pipelines.dashboard._scoring import Queue
-from pipelines.dashboard._takedown import takedown_routes
-from pipelines.dashboard.body_limit import BodyLimit
-from pipelines.dashboard.clip_page import read_clip, show_clip, show_places
-from pipelines.dashboard.compare_page import ComparePage
-from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.decide_page import DecidePage
-from pipelines.dashboard.errors_page import read_errors, show_errors
-from pipelines.dashboard.export_page.routes import export_routes
-from pipelines.dashboard.files import routes
-from pipelines.dashboard.live_page import LivePage
-from pipelines.dashboard.page import advise, background, fault, frame, head, html, notice, problem
-from pipelines.dashboard.proxy import PublicUrl, answer_only_at
-from pipelines.dashboard.registry import Registry, Runs, real_place
-from pipelines.dashboard.run_page.folder import datasets_of
-from pipelines.dashboard.run_page.routes import Controls, run_routes
-from pipelines.dashboard.shards_page.routes import shards_routes
-from pipelines.dashboard.statistics_page import read_statistics, show_edges, show_statistics
-from pipelines.dashboard.view import View, read_view
+from pipelines.dashboard.browse.clip_page import read_clip, show_clip, show_places
+from pipelines.dashboard.browse.marks_page import MarksPage
+from pipelines.dashboard.browse.routes import browse_routes
+from pipelines.dashboard.browse.scoring import Queue
+from pipelines.dashboard.browse.takedown import takedown_routes
+from pipelines.dashboard.common.body_limit import BodyLimit
+from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.notices import JobNotice, outdated_notice, read_job
+from pipelines.dashboard.common.page import advise, background, fault, frame, head, html, notice, problem
+from pipelines.dashboard.common.page_work import query
+from pipelines.dashboard.common.proxy import PublicUrl, answer_only_at
+from pipelines.dashboard.common.registry import Registry, Runs, real_place
+from pipelines.dashboard.common.view import View, read_view
+from pipelines.dashboard.decide.balance_page import BalancePage
+from pipelines.dashboard.decide.compare_page import ComparePage
+from pipelines.dashboard.decide.decide_page import DecidePage
+from pipelines.dashboard.export.routes import export_routes
+from pipelines.dashboard.live.errors_page import read_errors, show_errors
+from pipelines.dashboard.live.live_page import LivePage
+from pipelines.dashboard.run.folder import datasets_of
+from pipelines.dashboard.run.routes import Controls, run_routes
+from pipelines.dashboard.shards.routes import shards_routes
+from pipelines.dashboard.statistics.statistics_page import read_statistics, show_edges, show_statistics
 
 _PATIENCE_S = 120.0  # opening ten million clips takes a while; the page waits
 _DRAWING_S = 3.0

@@ -15,10 +15,10 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 
-from curation.dataset.list_layout import Choices, Layout, ListedClip, Video, header_names
-from curation.dataset.lists import ListError, suffix_of
-from curation.dataset.records import Records, read_records, split_line
 from curation.fetch.location import local_path
+from curation.lists.layout import Choices, Layout, ListedClip, Video, header_names
+from curation.lists.reader import ListError, suffix_of
+from curation.lists.records import Records, read_records, split_line
 from curation.plural import plural
 from pipelines.inputs._rows import Rows
 from pipelines.inputs._sidecars import decoded

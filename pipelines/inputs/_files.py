@@ -12,9 +12,6 @@ from itertools import groupby
 import fsspec
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.dataset.list_layout import Video, header_names
-from curation.dataset.lists import suffix_of
-from curation.dataset.records import read_records
 from curation.errors import CannotDecode
 from curation.fetch.frame_folder import sequences
 from curation.fetch.identity import combined
@@ -22,6 +19,9 @@ from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, is_web, local_path, local_uri
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.store_urls import is_below, spellings
+from curation.lists.layout import Video, header_names
+from curation.lists.reader import suffix_of
+from curation.lists.records import read_records
 from curation.plural import plural
 from pipelines.inputs import _segmented
 from pipelines.inputs._archived import listings

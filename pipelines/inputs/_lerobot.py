@@ -15,8 +15,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset.list_layout import ListedClip
 from curation.fetch.entry import Span
+from curation.lists.layout import ListedClip
 from pipelines.inputs._tree import Tree
 
 _FIELD = re.compile(r"\{(\w+)(?::0?(\d{1,2})d)?\}")

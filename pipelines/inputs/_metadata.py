@@ -8,9 +8,9 @@ from itertools import islice, product
 from typing import Any
 
 from curation.dataset.entries import CAPTION
-from curation.dataset.list_layout import ListedClip
 from curation.fetch.location import is_web, local_path, without_query
 from curation.fetch.member import member_of
+from curation.lists.layout import ListedClip
 from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES, CaptionTable
 from pipelines.inputs._lerobot import LeRobot
 from pipelines.inputs._sidecars import (

@@ -12,13 +12,13 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.list_layout import Layout, ListedClip, Video
-from curation.dataset.lists import ListError
-from curation.dataset.records import MAY_BE_MORE, Line, Records, file_columns, read_records, split_line
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.member import Member
 from curation.fetch.signature import VIDEO_SUFFIXES
+from curation.lists.layout import Layout, ListedClip, Video
+from curation.lists.reader import ListError
+from curation.lists.records import MAY_BE_MORE, Line, Records, file_columns, read_records, split_line
 from curation.plural import plural
 from pipelines.inputs.columns import Columns
 from pipelines.inputs.found import Found, Reading, version_of

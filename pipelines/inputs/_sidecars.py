@@ -5,12 +5,12 @@ import os
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
-from curation.dataset.caption_cells import caption_in
-from curation.dataset.encodings import encoding_of, is_unicode
-from curation.dataset.list_layout import flattened, plain_name
 from curation.fetch import web_page as _web_page
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, local_path, without_query
+from curation.lists.caption_cells import caption_in
+from curation.lists.encodings import encoding_of, is_unicode
+from curation.lists.layout import flattened, plain_name
 from pipelines.inputs.found import Reading
 
 SIDECAR_BYTES = 16 << 20

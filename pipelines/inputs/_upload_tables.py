@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from curation.dataset.list_layout import Layout, Video, plain_name
+from curation.lists.layout import Layout, Video, plain_name
 from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES, CaptionTable, records_of
 from pipelines.inputs._rows import Rows
 from pipelines.inputs._tree import InArchive

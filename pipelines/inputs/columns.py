@@ -8,12 +8,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from curation.dataset.entries import CAPTION, INHERITED_TYPE, MISSING
-from curation.dataset.list_layout import plain_name
-from curation.dataset.numbers import Mark, is_large_integer, read_number
 from curation.dataset.schema import CLIPS
-from curation.decisions.columns import BUILT_IN, RESERVED
 from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
 from curation.fetch.opt_out import COLUMN as OPT_OUT
+from curation.lists.layout import plain_name
+from curation.lists.numbers import Mark, is_large_integer, read_number
+from curation.rules.columns import BUILT_IN, RESERVED
 
 MOST_COLUMNS = 256
 MOST_CHARACTERS = 1 << 16

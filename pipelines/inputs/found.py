@@ -12,11 +12,11 @@ import fsspec
 import pyarrow as pa
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.dataset.list_layout import Choices
 from curation.fetch.identity import local_version, remote_version
 from curation.fetch.input_policy import Forbidden, from_environment
 from curation.fetch.location import file_system, is_web, local_path, local_uri, readable
 from curation.fetch.pace import Pace, asks_to_slow_down, host_of, retry_after
+from curation.lists.layout import Choices
 from curation.url_secrets import without_secrets
 from pipelines.inputs.columns import Columns
 from pipelines.inputs.partition import Owner

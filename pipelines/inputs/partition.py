@@ -12,10 +12,10 @@ import re
 import unicodedata
 from typing import NamedTuple
 
-from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
 from curation.fetch.member import member_of
 from curation.fetch.store_urls import unsigned
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 from curation.url_secrets import MAY_HAVE_SECRETS
 

@@ -13,8 +13,8 @@ import pyarrow.compute as pc
 
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.schema import SOURCES
-from curation.dataset.storage import Storage
 from curation.dataset.video_identity import FILE_COLUMNS, VIDEO_COLUMNS, file_keys, video_ids
+from curation.storage.storage import Storage
 from pipelines.errors import Refused
 from pipelines.inputs.uploads import delete_uploads
 

@@ -21,9 +21,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.dataset.list_layout import header_names, way_out
-from curation.dataset.lists import ListError, NoColumn, suffix_of
-from curation.dataset.records import Records, read_records
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.failures import describe_failure
@@ -43,6 +40,9 @@ from curation.fetch.location import (
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.store_urls import spellings
 from curation.fetch.web_page import is_known_page
+from curation.lists.layout import header_names, way_out
+from curation.lists.reader import ListError, NoColumn, suffix_of
+from curation.lists.records import Records, read_records
 from curation.url_secrets import PublicError
 from pipelines.inputs._archived import listings, member_ids
 from pipelines.inputs._caption_tables import VIDEO_LINES, paired_lines

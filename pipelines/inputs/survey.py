@@ -14,11 +14,11 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.score_table import connect
 from curation.fetch.pace import Pace
 from curation.fetch.store_urls import ALIAS_PATTERN, BUCKET_PATTERN, spellings, unsigned
 from curation.url_secrets import MAY_HAVE_SECRETS
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.scores.score_table import connect
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.inputs._given import CHANGED, Parts
 from pipelines.inputs._not_footage import TRASH, UNFINISHED

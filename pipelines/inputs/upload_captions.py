@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from curation.data_files import read_yaml
-from curation.dataset.storage import TEMPORARY_PREFIX, Storage
+from curation.storage.storage import TEMPORARY_PREFIX, Storage
 from pipelines.inputs._caption_tables import CAPTION_LINES, VIDEO_LINES
 from pipelines.inputs._metadata import possible_sidecars
 from pipelines.inputs._sidecars import names_beside

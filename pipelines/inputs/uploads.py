@@ -3,10 +3,10 @@
 import os
 from collections.abc import Collection, Iterable
 
-from curation.dataset.storage import Storage
 from curation.fetch.identity import source_id
 from curation.fetch.location import local_path
 from curation.fetch.store_urls import spellings
+from curation.storage.storage import Storage
 from pipelines.inputs._sidecars import SUFFIXES
 from pipelines.inputs._upload_tables import TABLE_SUFFIXES
 from pipelines.inputs.upload_captions import FOLDER, UploadedCaptions

@@ -22,9 +22,9 @@ from ray.exceptions import RayError, RayTaskError
 
 from curation.cluster.health_record import HealthRecord, Scope, Verdict
 from curation.cluster.view import live_nodes, pinned_to, this_node
-from curation.dataset.attempts import ACTORS, Attempt, begin, revoke_runs, shared_claim
 from curation.dataset.schema import SOURCES
-from curation.dataset.storage import Storage
+from curation.storage.attempts import ACTORS, Attempt, begin, revoke_runs, shared_claim
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed
 from pipelines.inputs.survey import Pending

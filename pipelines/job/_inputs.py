@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterator
 import pyarrow as pa
 
 from curation.dataset.entries import CAPTION, types_of
-from curation.dataset.list_layout import plain_name
 from curation.fetch.opt_out import SKIP
 from curation.fetch.store_urls import distinct
+from curation.lists.layout import plain_name
 from curation.plural import plural
 from curation.scorers.captions.fields import is_field
 from curation.scoring.plan import columns_of

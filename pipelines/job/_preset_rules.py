@@ -10,10 +10,10 @@ from typing import Any
 
 import yaml
 
-from curation.decisions import presets
-from curation.decisions.by_part import Scores
-from curation.decisions.sampling_rules import COPIES
+from curation.rules.sampling_rules import COPIES
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.given_rules import PARTLY_APPLIED, keeping_unmeasured, partly_measured
+from pipelines.catalog.scores.by_part import Scores
 from pipelines.spec import Spec
 from pipelines.spec.changes import stored_job
 from pipelines.spec.presets import version_in
@@ -33,7 +33,7 @@ class Gaps:
         """What the user should know about the decision, with the command that closes the gaps."""
         effects = {
             "left out, because no clip of this dataset has the score": self.in_all_clips,
-            presets.PARTLY_APPLIED: self.in_some_clips,
+            PARTLY_APPLIED: self.in_some_clips,
         }
         command = f"clipmill score {shlex.quote(spec.output)}"
         way_out = f"To apply them to all clips, run `{command}` and then this command again"
@@ -53,7 +53,7 @@ def find_gaps(spec: Spec, scores: Scores) -> Gaps:
     crops = decision.crop == "auto"
     if crops and "crop" in preset and _CROP not in decision.rules:
         rules = {_CROP: None} | rules
-    in_some_clips = presets.partly_measured(rules, scores, crop=crops)
+    in_some_clips = partly_measured(rules, scores, crop=crops)
     scores.read(rules)
     return Gaps([name for name in rules if not _was_measured(scores, name)], in_some_clips)
 
@@ -68,7 +68,7 @@ def without_gaps(spec: Spec, gaps: Gaps) -> Spec:
     """The spec whose decision drops no clip for a score that was never measured for it."""
     rules: dict[str, Any] = {_CROP: None} if _CROP in gaps.in_some_clips else {}
     rules |= {name: rule for name, rule in spec.decision.rules.items() if name not in gaps.in_all_clips}
-    changes: dict[str, Any] = {"rules": presets.keeping_unmeasured(rules, gaps.in_some_clips)}
+    changes: dict[str, Any] = {"rules": keeping_unmeasured(rules, gaps.in_some_clips)}
     if _CROP in gaps.in_all_clips:
         changes["crop"] = None
     return spec.model_copy(update={"decision": spec.decision.model_copy(update=changes)})

@@ -7,7 +7,6 @@ from typing import Any
 import pyarrow as pa
 
 from curation.dataset.segment import write_scored
-from curation.decisions.lacking import measures_of_tasks
 from curation.scoring.plan import Task, expensive_columns, only
 from curation.weights.retired import EARLIER_VERSIONS
 from pipelines.catalog.dataset import Dataset
@@ -15,6 +14,7 @@ from pipelines.job.execution.work import on_clips, why_failed
 from pipelines.job.execution.workplace import Work, Workplace
 from pipelines.job.status.live import Progress
 from pipelines.spec import Spec
+from pipelines.store.missing_scores import measures_of_tasks
 from pipelines.store.scored import take_in
 from pipelines.store.unscored import Only, StoredSegment, Unscored
 from pipelines.store.video_languages import mismatched_clips

@@ -2,11 +2,11 @@
 
 import shlex
 
-from curation.dataset.store_cache import as_listed
-from curation.decisions.mixed_versions import mixed_version_warnings
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.decisions.files import write_decision
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 from pipelines.catalog.transaction import transaction
 from pipelines.errors import JobFailed
 from pipelines.export.shards.write import export

@@ -12,10 +12,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import islice
 
-from curation.dataset.store_cache import as_listed
-from curation.decisions.rules import RulesError
 from curation.fetch.pace import NOTES, Pace
+from curation.rules.rules import RulesError
 from curation.scoring.plan import expensive_columns, given_by, only
+from curation.storage.store_cache import as_listed
 from curation.stored_records import NewerFormat
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.unfinished import JOB

@@ -6,7 +6,7 @@ from typing import Any
 
 from curation.dataset.extra_columns import ONCE_FREE
 from curation.dataset.schema import CLIPS
-from curation.decisions.columns import BUILT_IN, DERIVED, RESERVED
+from curation.rules.columns import BUILT_IN, DERIVED, RESERVED
 from curation.scoring.column import SCORED_ON, TYPES, all_fields
 from curation.scoring.custom import Packed, ScorerError, imported
 from curation.scoring.plan import by_stage, columns_of, inputs_of

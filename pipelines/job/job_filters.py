@@ -3,7 +3,7 @@
 import json
 from typing import Any, NamedTuple
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.errors import Refused
 from pipelines.spec import Spec

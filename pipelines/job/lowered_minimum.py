@@ -3,7 +3,7 @@
 import json
 from typing import NamedTuple
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.errors import Refused
 

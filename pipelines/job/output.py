@@ -10,12 +10,12 @@ from operator import getitem
 from typing import Any, TypeVar
 
 from curation.data_files import read_yaml
-from curation.dataset import attempts, owner
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.steps import discard_steps
-from curation.dataset.storage import DESKTOP_FILES, Storage
 from curation.fetch.store_urls import are_same
+from curation.storage import attempts, locks
+from curation.storage.storage import DESKTOP_FILES, Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.tables.locks import TABLES_LOCK, tables_locked
 from pipelines.catalog.tables.unfinished import JOB
@@ -29,7 +29,7 @@ from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.former_models import with_text_detector
 
 _T = TypeVar("_T")
-_IGNORED = (TABLES_LOCK, owner.NAME, attempts.PREFIX, *DESKTOP_FILES)
+_IGNORED = (TABLES_LOCK, locks.NAME, attempts.PREFIX, *DESKTOP_FILES)
 
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
 _FREE_KEYS = (

@@ -17,13 +17,13 @@ import pyarrow.compute as pc
 
 from curation.clips.delivery import COLUMNS, MAX_LOSS, plan_delivery
 from curation.dataset.schema import custom_timings
-from curation.decisions.score_table import COSTS
 from curation.plural import plural
 from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import by_stage, columns_of, inputs_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.catalog.rows.corrected_rows import corrected_clips
+from pipelines.catalog.scores.score_table import COSTS
 from pipelines.errors import Refused
 from pipelines.export.header_crops import EncodedPixels, encoded_pixels
 from pipelines.export.shards.video_format import has_header_crops

@@ -8,11 +8,11 @@ from contextlib import suppress
 from typing import Any
 
 from curation.dataset.schema import BY_HAND
-from curation.decisions.by_part import Scores
-from curation.decisions.rules import RulesError, parse_rules
 from curation.plural import plural
+from curation.rules.rules import RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.words.formatting import some_of
 from pipelines.job._preset_rules import Gaps
 from pipelines.job.job_filters import JobFilters, asked_filters, read_job_filters, write_job_filters

@@ -2,19 +2,19 @@
 
     preflight -> [stages -> clips/.scored-*.parquet] -> compaction -> as after a job
 
-What a clip lacks is read from its row (`curation.decisions.lacking`), so the same command goes on where it was stopped.
+What a clip lacks is read from its row (`missing_scores`), so the same command goes on where it was stopped.
 """
 
 from collections.abc import Callable, Collection, Sequence
 
 from curation.clips.delivery import BOX_COLUMNS
-from curation.decisions.clip_ids import id_numbers
-from curation.decisions.decide import checksum
-from curation.decisions.repairs import limit_of
 from curation.plural import plural
+from curation.rules.repairs import limit_of
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
 from pipelines.catalog.queries.cache import Catalog, open_catalog
+from pipelines.catalog.scores.clip_ids import id_numbers
+from pipelines.catalog.verdicts.decide import checksum
 from pipelines.errors import Refused
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_clips, unscored_or_stale

@@ -10,16 +10,16 @@ from typing import Any
 
 import pyarrow as pa
 
-from curation.decisions.by_part import Scores
-from curation.decisions.columns import filterable
-from curation.decisions.decide import TABLE, decided, resolve
-from curation.decisions.rules import Rules, parse_rules
-from curation.decisions.sampling_rules import BALANCE
+from curation.rules.columns import filterable
+from curation.rules.rules import Rules, parse_rules
+from curation.rules.sampling_rules import BALANCE
 from curation.scoring.plan import columns_of, expensive_columns, given_by, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import with_choices
 from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.transaction import open_for_reading
+from pipelines.catalog.verdicts.decide import TABLE, decided, resolve
 from pipelines.job._preset_rules import find_gaps, without_gaps
 from pipelines.job._stored_clips import mismatched_transcripts, score_clips, unscored_clips
 from pipelines.job.curate import Curation, deferred

@@ -3,8 +3,8 @@
 import shutil
 import time
 
-from curation.dataset.storage import Storage
 from curation.plural import plural
+from curation.storage.storage import Storage
 from pipelines.errors import Refused
 from pipelines.job.status.live import Progress
 from pipelines.spec import Spec

@@ -5,13 +5,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from curation.dataset.schema import Score
-from curation.decisions.by_part import Scores
-from curation.decisions.columns import BUILT_IN, OTHER
-from curation.decisions.examples import Beside, nearest
-from curation.decisions.reasons import Bound, judged_score
-from curation.decisions.score_table import high_column, low_column
-from curation.decisions.statistics import FORMATS
 from curation.errors import NOT_APPLICABLE
+from curation.rules.columns import BUILT_IN, OTHER
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.score_table import high_column, low_column
+from pipelines.catalog.statistics.funnel import FORMATS
+from pipelines.catalog.verdicts.examples import Beside, nearest
+from pipelines.catalog.verdicts.reasons import Bound, judged_score
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import Count, Filter
 from pipelines.catalog.words.reasons import filter_words
@@ -31,7 +31,7 @@ class Card:
     """A score's distribution, and what the rule on it drops.
 
     Attributes:
-        summary: of `curation.decisions.distributions`; empty for a filter that has no score, such as `copies`.
+        summary: of `statistics.distributions`; empty for a filter that has no score, such as `copies`.
         shared: the other filters that drop some of the same clips, and how many.
     """
 

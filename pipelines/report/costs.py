@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from curation.dataset import versions
-from curation.dataset.storage import Storage
-from curation.dataset.store_cache import as_listed
+from curation.storage.storage import Storage
+from curation.storage.store_cache import as_listed
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.words.formatting import size
 

@@ -1,6 +1,6 @@
 """report.html: one self-contained page of a decision, to be opened anywhere, and the numbers behind it.
 
-    statistics/NAME.json              every statistic of `curation.decisions.statistics`
+    statistics/NAME.json              every statistic of `pipelines.catalog.statistics.funnel`
     statistics/NAME.sources.parquet   the funnel of each source
 
 Nothing is loaded from elsewhere: figures are inline SVG, thumbnails are embedded. File names, messages and captions
@@ -17,17 +17,8 @@ from typing import Any
 from curation.clips.delivery import plan_delivery
 from curation.dataset.parts import partial_notice
 from curation.dataset.public_rows import public_rows
-from curation.dataset.store_cache import as_listed
-from curation.decisions.by_part import Scores
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.decide import Judged, can_mask, judge, repaired
-from curation.decisions.distributions import slider_summaries
-from curation.decisions.estimates import sample_of
-from curation.decisions.examples import some_of, with_reasons
-from curation.decisions.reasons import Bound, crop_limit, has_masks, judged_score
-from curation.decisions.statistics import PER_SOURCE, per_source, statistics
-from curation.decisions.videos import counted_runs
 from curation.errors import NOT_APPLICABLE, CannotDecode
+from curation.storage.store_cache import as_listed
 from curation.url_secrets import public
 from curation.version import __version__
 from pipelines.catalog.dataset import Dataset
@@ -36,9 +27,18 @@ from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision
 from pipelines.catalog.outputs import as_owner_of_report
 from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.videos import counted_runs
+from pipelines.catalog.statistics.distributions import slider_summaries
+from pipelines.catalog.statistics.funnel import PER_SOURCE, per_source, statistics
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.tables.unfinished import REMOVAL
 from pipelines.catalog.transaction import open_for_reading
+from pipelines.catalog.verdicts.decide import Judged, can_mask, judge, repaired
+from pipelines.catalog.verdicts.estimates import sample_of
+from pipelines.catalog.verdicts.examples import some_of, with_reasons
+from pipelines.catalog.verdicts.reasons import Bound, crop_limit, has_masks, judged_score
 from pipelines.catalog.words import display
 from pipelines.catalog.words.filters import Filter, dropping_filters, filters_of, overlaps
 from pipelines.catalog.words.reasons import videos_without_clips

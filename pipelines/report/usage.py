@@ -13,8 +13,8 @@ from typing import Any, Literal
 
 from pydantic import TypeAdapter, ValidationError
 
-from curation.dataset.storage import Storage
 from curation.plural import plural
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 NAME = "usage.json"

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.segment import PRUNED
-from curation.decisions.rules import parse_rules
+from curation.rules.rules import parse_rules
 from curation.scorers.concepts.calibration import is_calibrated
 from curation.scorers.embedding.frame_size import MIN_SIDE_PX
 from curation.weights.fetch import fetch_missing

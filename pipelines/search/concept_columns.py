@@ -21,8 +21,6 @@ import pyarrow.compute as pc
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.column_writer import with_columns
 from curation.dataset.extra_columns import conformed, merged_schema
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.score_columns import read_table
 from curation.scorers.concepts import classifier
 from curation.scorers.concepts.classifier import Classifier, Description
 from curation.scorers.concepts.scorer import concept_column, is_concept
@@ -32,6 +30,8 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.corrected_scores import add_scores, drop_columns, scoring_id
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.score_columns import read_table
 from pipelines.catalog.tables.commit import replace_tables, stage_file
 from pipelines.catalog.tables.tasks import over_parts, show_step, wide_tasks
 from pipelines.errors import Refused

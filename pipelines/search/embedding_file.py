@@ -16,10 +16,10 @@ import pyarrow.compute as pc
 from curation.dataset.column_reader import ColumnReader, naming_damage, open_columns
 from curation.dataset.footers import checked_chunks, open_parquet
 from curation.dataset.schema import CLIPS
-from curation.dataset.storage import Storage
-from curation.decisions.by_part import value_counts
 from curation.scorers.embedding.scorer import FRAMES
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.scores.by_part import value_counts
 from pipelines.search.pages import Chunk, UnexpectedBytes, every_page, is_readable, numbers_at
 from workers.tasks import stop_if_abandoned
 

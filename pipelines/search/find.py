@@ -27,11 +27,6 @@ import pyarrow as pa
 from PIL import Image, ImageOps, UnidentifiedImageError
 
 from curation.advice import Advised, prefixed
-from curation.decisions.by_part import Scores
-from curation.decisions.clip_ids import places_of_ids
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.part_scores import PartScores
-from curation.decisions.score_table import connect, text
 from curation.errors import CannotScore
 from curation.scorers.captions.kinds import CAPTIONS
 from curation.scorers.captions.merge import content_words
@@ -44,6 +39,11 @@ from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.clip_ids import places_of_ids
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.score_table import connect, text
 from pipelines.search.towers import Towers
 from pipelines.search.vectors import Vectors, Wanted, model_of
 

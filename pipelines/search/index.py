@@ -21,11 +21,11 @@ from typing import IO, NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.column_reader import SchemaError, open_columns
 from curation.dataset.schema import CLIPS
-from curation.dataset.storage import Storage
 from curation.plural import plural
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError, is_compacted
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.search.embedding_file import (

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 
 PAGE = np.dtype([("chunk", "<i8"), ("offset", "<i8"), ("size", "<i8"), ("numbers", "<i8"), ("checksum", "<i8")])
 """A page's compressed bytes, by their offset in a chunk, and how many numbers they hold."""

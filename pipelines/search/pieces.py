@@ -14,11 +14,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.extra_columns import conformed
-from curation.dataset.storage import Storage
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.part_scores import PartScores
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import DatasetError, is_segment
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.search.embedding_file import EMBEDDING_COLUMNS, Batch, EmbeddingFile
 from pipelines.search.index import Index, read_index
 from pipelines.search.quantizer import Rounded

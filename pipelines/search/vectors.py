@@ -14,12 +14,12 @@ from typing import TypeVar
 
 import numpy as np
 
-from curation.dataset.storage import Storage
-from curation.decisions.by_part import Scores, reusable
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.part_scores import PartScores
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.embedding.scorer import FRAMES
+from curation.storage.storage import Storage
+from pipelines.catalog.scores.by_part import Scores, reusable
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.search.embedding_file import MODEL_COLUMNS, count_models, usual_model
 from pipelines.search.index import build_indexes, without_index, worth_indexing

@@ -16,15 +16,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.numbers import EXACT_FLOATS
-from curation.decisions.clip_ids import with_ids
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.decide import resolve
-from curation.decisions.mixed_versions import mixed_version_warnings
-from curation.decisions.reasons import crop_limit
-from curation.decisions.repairs import OVERLAYS, limit_of
-from curation.decisions.rules import Rules
-from curation.decisions.trims import delivered_s
+from curation.lists.numbers import EXACT_FLOATS
+from curation.rules.repairs import OVERLAYS, limit_of
+from curation.rules.rules import Rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import check_name, names, read_decision, write_decision
 from pipelines.catalog.decisions.given_rules import GivenRules, read_rules
@@ -35,7 +29,13 @@ from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.queries.stamps import Stamps
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Change, conflict_warnings
+from pipelines.catalog.scores.clip_ids import with_ids
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.trims import delivered_s
+from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 from pipelines.catalog.transaction import open_for_reading, transaction
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.reasons import crop_limit
 from pipelines.catalog.words import formatting
 from pipelines.choices import corrections, manual_edits, video_choices
 from pipelines.selection import listing

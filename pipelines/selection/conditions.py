@@ -10,18 +10,18 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.numbers import EXACT_FLOATS
 from curation.dataset.schema import Score
-from curation.decisions.by_part import Scores, select_clips
-from curation.decisions.clip_ids import with_ids
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.columns import BOOLEAN, Column, has_integers, precision
-from curation.decisions.part_scores import PartScores
-from curation.decisions.reasons import judged_score, passing_and_breaking
-from curation.decisions.rules import Rule
+from curation.lists.numbers import EXACT_FLOATS
+from curation.rules.columns import BOOLEAN, Column, has_integers, precision
+from curation.rules.rules import Rule
 from curation.scorers.captions.kinds import CAPTIONS
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Edits
+from pipelines.catalog.scores.by_part import Scores, select_clips
+from pipelines.catalog.scores.clip_ids import with_ids
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.verdicts.reasons import judged_score, passing_and_breaking
 
 # ----------------------------------------------------------------------------------------------------------------------
 # The texts of a part's clips as people see them: with the edits of captions and transcripts.

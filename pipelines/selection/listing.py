@@ -7,21 +7,21 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.by_part import Scores, at_places
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.columns import has_integers
-from curation.decisions.decide import Outcome, judge, repaired
-from curation.decisions.large_integers import stored_integers
-from curation.decisions.part_scores import PartScores
-from curation.decisions.reasons import OCCASIONAL, Bound, Reason, clips_with, has_masks, masked_clips
-from curation.decisions.score_table import high_column
-from curation.decisions.statistics import corrected_clips
-from curation.decisions.videos import clips_of_sources
 from curation.fetch.store_urls import last_segment, names_signed_url
+from curation.rules.columns import has_integers
 from curation.scorers.captions.kinds import clip_caption
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Edits
+from pipelines.catalog.scores.by_part import Scores, at_places
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.large_integers import stored_integers
+from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.score_table import high_column
+from pipelines.catalog.scores.videos import clips_of_sources
+from pipelines.catalog.statistics.funnel import corrected_clips
+from pipelines.catalog.verdicts.decide import Outcome, judge, repaired
+from pipelines.catalog.verdicts.reasons import OCCASIONAL, Bound, Reason, clips_with, has_masks, masked_clips
 from pipelines.catalog.words.filters import ALL_OF, ANY_OF, FIRST, ONLY, filters_of
 from pipelines.search.find import Found, Question
 from pipelines.selection.conditions import CAPTION_COLUMNS, Text, column_of, compared_score, satisfying, texts_in

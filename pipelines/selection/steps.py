@@ -11,18 +11,18 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.schema import FOUND
-from curation.decisions.by_part import Scores, clips_where, select_clips
-from curation.decisions.choices import choices_of, with_changes
-from curation.decisions.clip_ids import places_of_ids
-from curation.decisions.decide import judge, resolve
-from curation.decisions.part_scores import PartScores
-from curation.decisions.rules import Rule, Rules, parse_rules
-from curation.decisions.sampling_rules import SPLIT
-from curation.decisions.split import SPLITS, VALIDATION, held_out
+from curation.rules.choices import choices_of, with_changes
+from curation.rules.rules import Rule, Rules, parse_rules
+from curation.rules.sampling_rules import SPLIT
 from pipelines.catalog.decisions.files import bounds_of, read_decision, record_and_parts
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
 from pipelines.catalog.queries.saved_verdicts import kept_clips
 from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.scores.by_part import Scores, clips_where, select_clips
+from pipelines.catalog.scores.clip_ids import places_of_ids
+from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.verdicts.decide import judge, resolve
+from pipelines.catalog.verdicts.split import SPLITS, VALIDATION, held_out
 from pipelines.choices.writes import write_set
 from pipelines.search.find import finder_of
 from pipelines.selection import listing

@@ -16,19 +16,19 @@ from starlette.routing import BaseRoute, Match, Route
 from starlette.types import Receive, Scope, Send
 
 from curation.url_secrets import public
-from pipelines.dashboard.proxy import PublicUrl, answer_only_at
-from pipelines.service._store import JobError
-from pipelines.service.auth import Failures, Gate, refusal
-from pipelines.service.jobs import Jobs
-from pipelines.service.ownership import Ownership
+from pipelines.dashboard.common.proxy import PublicUrl, answer_only_at
+from pipelines.service.auth.gate import Failures, Gate, refusal
+from pipelines.service.auth.ownership import Ownership
+from pipelines.service.auth.tokens import TokenError, TokenStore
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.jobs.routes import Fault, api
+from pipelines.service.jobs.store import JobError
 from pipelines.service.pages import pages, run_controls
-from pipelines.service.routes import Fault, api
-from pipelines.service.run_progress import for_a_browser
-from pipelines.service.run_routes import run_api
-from pipelines.service.sample_routes import sample_api
-from pipelines.service.tokens import TokenError, TokenStore
-from pipelines.service.train_page import TRAIN_LINK
-from pipelines.service.upload_routes import upload_api
+from pipelines.service.training.run_progress import for_a_browser
+from pipelines.service.training.run_routes import run_api
+from pipelines.service.training.sample_routes import sample_api
+from pipelines.service.training.train_page import TRAIN_LINK
+from pipelines.service.uploads.routes import upload_api
 from pipelines.spec import Spec
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
@@ -102,7 +102,7 @@ def create_app(
 
 
 def _attach_dashboard(app: FastAPI, jobs: Jobs, root_path: str) -> None:
-    from pipelines.dashboard.registry import ListedRun, Registry, Runs
+    from pipelines.dashboard.common.registry import ListedRun, Registry, Runs
     from pipelines.dashboard.server import attach
 
     def datasets() -> dict[str, str]:

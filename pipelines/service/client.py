@@ -11,7 +11,7 @@ import httpx
 from curation.addresses import NEEDS_SERVICE, protocol_at
 from curation.version import __version__
 from pipelines.inputs.sources import absolute
-from pipelines.service.record import is_job_id
+from pipelines.service.jobs.record import is_job_id
 from pipelines.spec import Spec
 from pipelines.spec.changes import Scoring
 

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Annotated
 from pydantic import BaseModel, BeforeValidator, ConfigDict, PositiveInt
 from ray import serve
 
-from curation.dataset.quantities import size_bytes
-from pipelines.service.record import UPLOAD_LIMIT
+from curation.lists.quantities import size_bytes
+from pipelines.service.jobs.record import UPLOAD_LIMIT
 
 if TYPE_CHECKING:
     from fastapi import FastAPI
@@ -72,8 +72,8 @@ def _service(arguments: Arguments) -> "FastAPI":
     from pipelines.job.cluster.ray_jobs import RayJobs
     from pipelines.job.output import locked
     from pipelines.service.app import create_app
-    from pipelines.service.jobs import Jobs
-    from pipelines.service.tokens import TokenStore, default_path
+    from pipelines.service.auth.tokens import TokenStore, default_path
+    from pipelines.service.jobs.manager import Jobs
 
     log_to_stderr()
     path = arguments.tokens or default_path()

@@ -12,16 +12,16 @@ from fastapi import APIRouter, Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from curation.url_secrets import public
-from pipelines.dashboard.proxy import is_at_this_machine
-from pipelines.service._samples import MOST_STEPS
-from pipelines.service._store import JobError
-from pipelines.service.auth import LOCAL, Failures, principal_of
-from pipelines.service.form import SECTION_TITLES, folders, sections
-from pipelines.service.jobs import Jobs
-from pipelines.service.login import html_page, login_routes, render
-from pipelines.service.ownership import check_may_change
-from pipelines.service.tokens import Principal, TokenStore
-from pipelines.service.train_page import TRAIN_LINK, train_values
+from pipelines.dashboard.common.proxy import is_at_this_machine
+from pipelines.service.auth.gate import LOCAL, Failures, principal_of
+from pipelines.service.auth.login import html_page, login_routes, render
+from pipelines.service.auth.ownership import check_may_change
+from pipelines.service.auth.tokens import Principal, TokenStore
+from pipelines.service.jobs.form import SECTION_TITLES, folders, sections
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.jobs.store import JobError
+from pipelines.service.training.samples import MOST_STEPS
+from pipelines.service.training.train_page import TRAIN_LINK, train_values
 
 _SCRIPTS = Path(__file__).with_name("static")
 

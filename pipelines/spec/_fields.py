@@ -6,7 +6,7 @@ from typing import Annotated, Any
 from pydantic import AfterValidator, BeforeValidator, Field, StringConstraints, field_validator
 
 from curation.dataset.schema import CLIPS
-from curation.decisions.columns import BUILT_IN, RESERVED
+from curation.rules.columns import BUILT_IN, RESERVED
 from curation.scorers.captions.fields import DEFAULTS
 from curation.scoring.column import SCORED_ON
 from pipelines.spec.sections import _Section

@@ -18,10 +18,10 @@ from pydantic import (
 from curation.dataset.entries import CAPTION, schema_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import FOUND
-from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN, filterable
-from curation.decisions.repairs import OVERLAYS
-from curation.decisions.rules import Rule, RulesError, parse_rules
-from curation.decisions.sampling_rules import COPIES
+from curation.rules.columns import BUILT_IN, WITHOUT_COLUMN, filterable
+from curation.rules.repairs import OVERLAYS
+from curation.rules.rules import Rule, RulesError, parse_rules
+from curation.rules.sampling_rules import COPIES
 from curation.scorers.built_in import SCORERS, built_in_scorers
 from curation.scorers.captions import fields
 from curation.scorers.captions.scorer import Captions

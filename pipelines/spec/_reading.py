@@ -10,9 +10,9 @@ from pydantic import (
 )
 
 from curation import data_files
-from curation.dataset.as_written import fault, fitted, shown
-from curation.dataset.storage import Storage
 from curation.fetch.location import local_path
+from curation.lists.as_written import fault, fitted, shown
+from curation.storage.storage import Storage
 from curation.url_secrets import PublicError
 from pipelines.spec._job import Spec
 

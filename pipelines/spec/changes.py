@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from curation import data_files
-from curation.dataset.storage import Storage
-from curation.decisions.rules import RULE_KEYS
+from curation.rules.rules import RULE_KEYS
+from curation.storage.storage import Storage
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.spec._fields import fields_by_name

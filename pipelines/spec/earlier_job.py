@@ -2,8 +2,8 @@
 
 from contextlib import suppress
 
-from curation.dataset.storage import Storage
 from curation.fetch.store_urls import are_same
+from curation.storage.storage import Storage
 from pipelines.spec._job import Spec
 from pipelines.spec._reading import SpecError
 from pipelines.spec.changes import stored_job

@@ -12,9 +12,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.data_files import read_yaml
-from curation.dataset.storage import Storage
 from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import columns_of
+from curation.storage.storage import Storage
 from curation.weights.implementations import LOCAL_CAPTIONER, SUCCESSORS
 from curation.weights.registry import Choice, class_of
 from curation.weights.retired import CHANGED_ROLES, PAPER_MOTION, RETIRED, formerly

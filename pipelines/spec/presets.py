@@ -3,8 +3,8 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from curation.decisions import presets
-from curation.decisions.rules import RulesError
+from curation.rules import presets
+from curation.rules.rules import RulesError
 from pipelines.catalog.words.formatting import some_of
 from pipelines.spec._job import Spec
 from pipelines.spec._reading import SpecError, parse_spec

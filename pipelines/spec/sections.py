@@ -13,10 +13,10 @@ from pydantic import (
     model_validator,
 )
 
-from curation.dataset.as_written import number, shown
-from curation.decisions import presets
-from curation.decisions.repairs import OVERLAYS
-from curation.decisions.rules import DECISION_NAME, parse_rules
+from curation.lists.as_written import number, shown
+from curation.rules import presets
+from curation.rules.repairs import OVERLAYS
+from curation.rules.rules import DECISION_NAME, parse_rules
 from curation.weights.retired import RETIRED
 from pipelines.spec.units import Bytes, Seconds
 

@@ -4,7 +4,7 @@ from typing import Annotated
 
 from pydantic import BeforeValidator, PlainSerializer
 
-from curation.dataset.quantities import seconds, size_bytes, write_bytes, write_seconds
+from curation.lists.quantities import seconds, size_bytes, write_bytes, write_seconds
 
 Seconds = Annotated[float, BeforeValidator(seconds, json_schema_input_type=str), PlainSerializer(write_seconds)]
 """A duration: text with a unit in YAML, seconds in Python."""

@@ -16,9 +16,9 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow.compute as pc
 
-from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.scorers.duplicates import neighbours, signature
 from curation.scorers.duplicates.groups import clip_vectors
+from curation.storage.storage import TEMPORARY_PREFIX, Storage
 from pipelines.catalog.tables.read import read_batches
 from pipelines.catalog.tables.tasks import wide_tasks
 from workers.tasks import each

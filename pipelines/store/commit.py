@@ -23,9 +23,9 @@ import pyarrow.compute as pc
 from curation.dataset.schema import CONTENT_ID, SOURCES, add_timings
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
-from curation.dataset.store_cache import as_listed
 from curation.dataset.video_identity import VIDEO_COLUMNS
 from curation.source import failed_row
+from curation.storage.store_cache import as_listed
 from pipelines import hooks
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows import parts

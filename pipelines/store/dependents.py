@@ -14,8 +14,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.parts import Part, Parts, canonical_uri, read_parts
-from curation.dataset.storage import Storage
 from curation.scoring.column import SCORED_ON
+from curation.storage.storage import Storage
 from curation.stored_records import NewerFormat, parse_record
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.identity import dataset_id

@@ -28,19 +28,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.schema import CLIPS
-from curation.dataset.storage import Storage
-from curation.decisions.copies import is_mute
 from curation.scorers.duplicates import neighbours
 from curation.scorers.duplicates.fingerprint import as_similarity
 from curation.scorers.duplicates.fingerprint_format import COPY, COPY_MATCH, PARTIAL_MATCH, SAME
 from curation.scorers.duplicates.groups import threshold_of
 from curation.scorers.duplicates.signature import CERTAIN
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.tables.change import Complete, new_values, unchanged
 from pipelines.catalog.tables.files import read_columns
 from pipelines.catalog.tables.source_files import SourceFiles
 from pipelines.catalog.tables.spill import enough_room, insert, number
 from pipelines.catalog.tables.tasks import wide_tasks
+from pipelines.catalog.verdicts.copies import is_mute
 from pipelines.spec import Spec
 from pipelines.store._similar import SIGNATURES, Batch, Show, Space, matches
 

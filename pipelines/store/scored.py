@@ -14,12 +14,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.column_reader import naming_damage
 from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.schema import SOURCES, add_timings
 from curation.dataset.segment import parquet_bytes
-from curation.dataset.storage import Storage
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.catalog.rows.corrected_scores import add_scores, of_corrected_clips
 from pipelines.catalog.tables.change import new_values

@@ -26,8 +26,8 @@ from curation.data_files import read_yaml
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED, media_file
-from curation.dataset.storage import Storage
 from curation.scoring.finished_clip import FinishedClip
+from curation.storage.storage import Storage
 from pipelines.catalog.tables.change import Change, Complete, FileContents, media_of, unchanged
 from pipelines.export.shards.layout import appends
 from workers.tasks import each

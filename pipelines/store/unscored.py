@@ -19,9 +19,6 @@ from curation.clips.correction import CORRECTION, JOB_FINDINGS, correction_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import Segment
-from curation.decisions.flawed_captions import CHECKED_COLUMNS, is_bad_answer, unrepaired
-from curation.decisions.lacking import Measure, lacking, read_columns, roles_of, written_columns
-from curation.decisions.stale import columns_to_read, recorded, stale_scores
 from curation.scorers.captions.kinds import CAPTIONS
 from curation.scoring.finished_clip import FinishedClip
 from curation.weights.registry import Choice
@@ -30,10 +27,13 @@ from pipelines.catalog.rows.corrected_rows import CorrectedRows
 from pipelines.catalog.rows.corrected_scores import scoring_id
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts
+from pipelines.catalog.statistics.flawed_captions import CHECKED_COLUMNS, is_bad_answer, unrepaired
 from pipelines.catalog.tables.read import read_batches
 from pipelines.catalog.tables.source_files import SourceFiles
 from pipelines.catalog.tables.spill import enough_room, insert, of_sources, spilling
 from pipelines.catalog.tables.tasks import over_parts
+from pipelines.catalog.verdicts.stale import columns_to_read, recorded, stale_scores
+from pipelines.store.missing_scores import Measure, lacking, read_columns, roles_of, written_columns
 from workers.wire import message, pack
 
 _CLIPS_AT_ONCE = 64

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from curation.dataset import owner
-from curation.dataset.attempts import PREFIX, SPARES, TASKS, is_fenced, revoke_runs
-from curation.dataset.owner import owned
-from curation.dataset.storage import DESKTOP_FILES, Storage
+from curation.storage import locks
+from curation.storage.attempts import PREFIX, SPARES, TASKS, is_fenced, revoke_runs
+from curation.storage.locks import owned
+from curation.storage.storage import DESKTOP_FILES, Storage
 from pipelines.catalog.dataset import DatasetError
 
 BYTE_ORDER_MARK = "\ufeff"
@@ -41,7 +41,7 @@ class Destination:
     def entries(self) -> list[str]:
         """Files and folders at the top, without the leftovers of a killed export."""
         paths = self.storage.fs.ls(self.storage.path(), detail=False) if self.storage.exists() else []
-        ignored = (_PARTIAL, _LOCK, PREFIX, owner.NAME, SPARES, *DESKTOP_FILES)
+        ignored = (_PARTIAL, _LOCK, PREFIX, locks.NAME, SPARES, *DESKTOP_FILES)
         return sorted(name for name in map(os.path.basename, paths) if name and not name.startswith(ignored))
 
     def clips(self, folders: Iterable[str]) -> list[str]:
@@ -81,7 +81,7 @@ class Destination:
             try:
                 # With `is_current`, a lost lease fails the next write instead of ending the process.
                 held.enter_context(owned(self.storage, _LOCK, is_current=lambda: True))
-            except (BlockingIOError, owner.Held):
+            except (BlockingIOError, locks.Held):
                 raise DatasetError(f"another export is writing to {self}: wait for it, or stop it") from None
             for path in self.path.glob(f"{_PARTIAL}*") if self.storage.is_local else ():
                 self.storage.remove(path.name)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from curation.dataset.parts import canonical_uri
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.journal import Edits

@@ -8,14 +8,14 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from curation.dataset.list_layout import Choices, Layout, Video, column_of, header_names
-from curation.dataset.lists import ListError, suffix_of
-from curation.dataset.plain_text import without_controls
-from curation.dataset.records import Records, read_records
 from curation.dataset.trigger_word import with_trigger
 from curation.fetch.entry import Span, seconds_at
 from curation.fetch.location import local_uri, on_disk
 from curation.fetch.member import member_of
+from curation.lists.layout import Choices, Layout, Video, column_of, header_names
+from curation.lists.plain_text import without_controls
+from curation.lists.reader import ListError, suffix_of
+from curation.lists.records import Records, read_records
 from curation.scorers.captions.kinds import CAPTIONS, EDITED, clip_caption
 from pipelines.catalog.dataset import DatasetError
 

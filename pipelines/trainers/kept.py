@@ -2,12 +2,12 @@
 
 from typing import Any, NamedTuple
 
-from curation.decisions.flawed_captions import CHECKED_COLUMNS, count_unrepaired, unrepaired_warning
-from curation.decisions.stale import stale_warnings
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import check_name, splits_of
 from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.statistics.flawed_captions import CHECKED_COLUMNS, count_unrepaired, unrepaired_warning
 from pipelines.catalog.transaction import open_for_reading
+from pipelines.catalog.verdicts.stale import stale_warnings
 from pipelines.export.kept import check_none_gone
 from pipelines.selection.clips import Clips, open_clips
 

@@ -4,7 +4,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from curation.dataset.copies import LATENTS_NOTE, LOCATIONS, clips_in_latents, note_copy
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 
 

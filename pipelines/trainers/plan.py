@@ -11,10 +11,10 @@ from curation.clips.clip import Stretch
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import mask_between
-from curation.decisions.repairs import masks_overlays
 from curation.fetch.content_credentials import SOURCE_TYPE
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.plural import plural
+from curation.rules.repairs import masks_overlays
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scorers.transcript import writing
 from curation.url_secrets import without_secrets

@@ -17,8 +17,8 @@ from pipelines.trainers._owners import clip_id_of, removed_clips
 from pipelines.trainers._piece_captions import roles_for
 from pipelines.trainers._shared_sizes import Sizing
 from pipelines.trainers._template import OF_MODEL, Template
-from pipelines.trainers.all import TRAINERS
 from pipelines.trainers.captions import captioner, generated_kind
+from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.lengths import Lengths
 from pipelines.trainers.locations import remember
 from pipelines.trainers.plan import ExportPlan, NothingKept, plan

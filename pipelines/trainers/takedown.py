@@ -6,14 +6,14 @@ import posixpath
 from collections.abc import Collection
 from typing import NamedTuple
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import NewerFormat, parse_record
 from pipelines.catalog.dataset import DatasetError
 from pipelines.trainers import _input_columns
 from pipelines.trainers._destination import Destination
 from pipelines.trainers._folder_edits import mark
 from pipelines.trainers._owners import clip_id_of
-from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.write import _RECORD, Record, _save
 
 _TABLES = (_input_columns.NAME, "left-out.csv")

@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 import psutil
 
-from curation.weights.training_videos import Video, find_files
+from tests.networks.videos import Video, find_files
 
 _RESAMPLES = 2000
 
@@ -44,7 +44,7 @@ def find_listed(videos: Iterable[Video], *folders: Path) -> dict[Path, Video]:
     found = dict(sorted(find_files(wanted.values(), *folders).items()))
     if not found:
         where = ", ".join(map(str, folders))
-        raise SystemExit(f"{where} has none of the listed videos; see python -m curation.weights.training_videos -h")
+        raise SystemExit(f"{where} has none of the listed videos; see python -m tests.networks.videos -h")
     if missing := len(wanted) - len(found):
         print(f"{missing} of the listed videos are missing")
     return found

@@ -16,12 +16,12 @@ from curation.clips.cut import cut_clips
 from curation.clips.plan import plan
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import Segment, write_segment
-from curation.dataset.storage import Storage
-from curation.decisions.rules import parse_rule
 from curation.errors import CannotDecode
 from curation.fetch.identity import SAMPLE_BYTES, SAMPLES, clip_id, source_id
+from curation.rules.rules import parse_rule
 from curation.source import SourceReport, SourceSettings, SourceStage
 from curation.source import _clips as source_clips
+from curation.storage.storage import Storage
 from curation.video.decode import decode
 from curation.video.probe import probe
 from curation.video.remarks import remark

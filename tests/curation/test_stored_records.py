@@ -9,11 +9,11 @@ import pytest
 
 from curation.dataset.copies import LATENTS_NOTE
 from curation.dataset.parts import read_parts
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 from model.data.origins import latents_note
 from pipelines.catalog.rows.corrected_rows import read_footage
-from pipelines.dashboard.run_page.folder import RunFolder
+from pipelines.dashboard.run.folder import RunFolder
 from pipelines.inputs.partition import hashes_secrets, read_seen
 from pipelines.job.job_filters import read_job_filters
 from pipelines.job.lowered_minimum import read_lowered

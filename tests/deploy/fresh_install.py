@@ -50,7 +50,7 @@ FULL = (
     "model/training/test_training_stages.py::test_a_chain_of_stages_and_a_lora_trains_and_samples",
     # Arrow, DuckDB, calamine, NiceGUI, httpx
     "curation/dataset/test_lists.py",
-    "curation/decisions/test_decisions.py",
+    "curation/rules/test_decisions.py",
     "pipelines/dashboard/test_dashboard_deciding.py::test_dragging_a_threshold_changes_the_counts_to_what_duckdb_says",
     "pipelines/service/test_service_page.py",
     # click, fsspec, s3fs, Ray

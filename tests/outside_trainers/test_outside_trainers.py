@@ -14,7 +14,7 @@ from safetensors.torch import load_file
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
-from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.run import Order, export_for
 from tests.media.packaged import film
 from tests.outside_trainers.environments import PROGRAMS, RELEASES, run

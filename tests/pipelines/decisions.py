@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from curation.decisions.rules import parse_rules
+from curation.rules.rules import parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.selection.clips import open_clips
 

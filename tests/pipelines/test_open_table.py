@@ -15,8 +15,8 @@ import yaml
 from click.testing import CliRunner
 
 from curation.dataset.schema import Score
-from curation.decisions.matching import breaks
-from curation.decisions.rules import RulesError, parse_rule, parse_rules
+from curation.rules.matching import breaks
+from curation.rules.rules import RulesError, parse_rule, parse_rules
 from pipelines.ablation.draws import ablate
 from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset, DatasetError

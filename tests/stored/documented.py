@@ -21,7 +21,7 @@ from starlette.routing import BaseRoute, Mount
 
 import clipmill
 from curation.dataset.schema import SCORES
-from curation.decisions import presets
+from curation.rules import presets
 from curation.weights.implementations import IMPLEMENTATIONS, PROFILES
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.presets import PRESETS

@@ -12,8 +12,8 @@ from safetensors.torch import load_file, save_file
 from torch import Tensor
 
 from curation.fetch.input_policy import InputPolicy
-from pipelines.service.jobs import Jobs
-from pipelines.service.runs import RunOrder
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.training.runs import RunOrder
 from tests.pipelines.fake_ray import FakeRay
 from tests.stored.answers import of_dataset, of_shards, run
 from tests.stored.make_stored import TRAINED

@@ -16,18 +16,18 @@ from click.testing import CliRunner
 from fastapi import FastAPI
 from starlette.testclient import TestClient
 
-from curation.decisions.rules import parse_rules
 from curation.fetch.input_policy import InputPolicy
+from curation.rules.rules import parse_rules
 from curation.weights.registry import name_of
 from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.commands.main import main
-from pipelines.dashboard.registry import Registry, Runs
-from pipelines.dashboard.run_page.routes import run_routes
+from pipelines.dashboard.common.registry import Registry, Runs
+from pipelines.dashboard.run.routes import run_routes
 from pipelines.service.app import create_app
-from pipelines.service.jobs import Jobs
-from pipelines.service.tokens import TokenStore
+from pipelines.service.auth.tokens import TokenStore
+from pipelines.service.jobs.manager import Jobs
 from pipelines.spec import Spec
 from tests import media
 from tests.curation import tiny_siglip

@@ -9,7 +9,7 @@ import yaml
 from click.testing import CliRunner
 
 import clipmill
-from curation.decisions import presets
+from curation.rules import presets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.commands.main import main

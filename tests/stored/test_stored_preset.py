@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 import clipmill
-from curation.decisions import presets
 from curation.plural import plural
+from curation.rules import presets
 from pipelines.job.saved_rules import filters_in
 from pipelines.spec import parse_spec
 from pipelines.spec.former_models import with_former_models

@@ -10,7 +10,7 @@ from safetensors.torch import load_file
 
 import clipmill
 from curation.fetch.input_policy import VARIABLE, InputPolicy
-from pipelines.service.jobs import Jobs
+from pipelines.service.jobs.manager import Jobs
 from tests.pipelines.fake_ray import FakeRay
 from tests.stored.answers import approximately, of_dataset, of_shards, run
 from tests.stored.make_additions import trained_weights

@@ -11,13 +11,13 @@ import pytest
 from numpy.typing import NDArray
 
 from curation.dataset.segment import Segment, write_segment
-from curation.dataset.storage import Storage
 from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task
 from curation.scoring.scorer import ClipInput
+from curation.storage.storage import Storage
 from tests.curation.scorers.loaded_models import text_scorer
 from workers.scoring import ScorerActor
 from workers.wire import message, messages, pack, unpack

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.weights.remote import UrlWeights
 from workers import watchdog
 from workers.node_check import Needs, check_node, code_digest, marked, missing_weights

@@ -1,1 +1,1 @@
-"""The detector `cascade`, the default: two small networks, trained by `curation.cuts.learning`."""
+"""The detector `cascade`, the default: two small networks, trained by `tests.networks.cuts`."""

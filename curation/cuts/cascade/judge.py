@@ -1,6 +1,6 @@
 """The network that says what each frame is: inside a shot, the first of a new one, or part of a gradual transition.
 
-Five dilated convolutions in time over what `evidence` tells of every frame, learned from many films (learning/). They
+Five dilated convolutions in time over what `evidence` tells of every frame, learned from many films. They
 are few and small, so that numpy runs them faster than the film is decoded.
 """
 
@@ -36,7 +36,7 @@ class Transition:
 
 
 class Judge:
-    """The network with its weights, by name as learning/train.py writes them."""
+    """The network with its weights, by name as tests/networks/cuts writes them."""
 
     def __init__(self, weights: dict[str, np.ndarray]) -> None:
         self._weights = {name: array.astype(np.float32) for name, array in weights.items()}

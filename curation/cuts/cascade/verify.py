@@ -44,7 +44,7 @@ def planes(seen: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
 
 
 class Verifier:
-    """The network with its weights, by name as learning/train.py writes them."""
+    """The network with its weights, by name as tests/networks/cuts writes them."""
 
     def __init__(self, weights: dict[str, np.ndarray]) -> None:
         self._weights = {name: array.astype(np.float32) for name, array in weights.items()}

@@ -1,4 +1,4 @@
-"""The `camera` label: a small network on a summary of a clip's tracked motion, trained by learning/train.py."""
+"""The `camera` label: a small network on a summary of a clip's tracked motion, trained by tests/networks/camera."""
 
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,6 +1,6 @@
 """The overlay network: a small U-Net from a frame's planes to a mask of overlays, and to kinds of clip.
 
-`forward` is the architecture for both training (PyTorch, in learning/) and scoring (OpenVINO, here).
+`forward` is the architecture for both training (PyTorch, in tests/networks) and scoring (OpenVINO, here).
 """
 
 import functools

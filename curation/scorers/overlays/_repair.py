@@ -10,8 +10,8 @@ from numpy.typing import NDArray
 
 from curation.clips.mask import MASKED_FROM
 from curation.scorers.flaws.ranges import Flaw, runs_of
-from curation.scorers.overlays._crop import Cropper
 from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.crop import Cropper
 
 # A repair aims at what the preset `clean` keeps; a test holds the two together.
 LIKELY = MASKED_FROM

@@ -16,11 +16,11 @@ from numpy.typing import NDArray
 from curation.clips.clean_range import CleanRange, clean_range, range_columns
 from curation.clips.delivery import CROP_SUBJECT
 from curation.clips.mask import OVERLAY_BOXES
-from curation.scorers.overlays._crop import Cropper
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import subject_motion, weights_of
 from curation.scorers.overlays.bars import Box, evenly
+from curation.scorers.overlays.crop import Cropper
 from curation.scorers.overlays.overlays import FACE_FRAMES, faces_of_scene
 
 Row = Mapping[str, Any]

@@ -12,7 +12,6 @@ import cv2
 import numpy as np
 
 from curation.scorers.flaws.ranges import Flaw
-from curation.scorers.overlays._crop import Cropper, main_faces
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._finders import MATCHED, SUSPECTED_INSET, View, find_overlays, with_flawed_frames
 from curation.scorers.overlays._insets import has_straight_outline
@@ -24,6 +23,7 @@ from curation.scorers.overlays._repair import CERTAIN, LIKELY, Overlay, Repair, 
 from curation.scorers.overlays._searched import AllFrames, searched_frames
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
+from curation.scorers.overlays.crop import Cropper, main_faces
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
 

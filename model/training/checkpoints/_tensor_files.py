@@ -34,7 +34,7 @@ from torch.distributed.checkpoint.filesystem import CURRENT_DCP_VERSION, _Storag
 from torch.distributed.checkpoint.storage import WriteResult
 from torch.futures import Future
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from model.data.faults import retry
 from model.data.retrying_storage import RetryingStorage
 from model.training._output import Folder, create_file

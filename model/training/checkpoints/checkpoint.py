@@ -27,7 +27,7 @@ from torch import Tensor
 from torch.distributed.checkpoint.api import CheckpointException
 from torch.distributed.tensor import DTensor
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from model.data.faults import is_passing, retry
 from model.training._groups import checkpoint_group, on_any_rank, on_first_rank, shared_mesh
 from model.training._output import Folder, file_sizes, remove_empty_folders, remove_files

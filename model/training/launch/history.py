@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import Any, Literal, NamedTuple, TypeVar
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import retry
 from model.training.launch.failures import CompilerFailed, KeepsFailing

@@ -27,10 +27,10 @@ from ray.train.v2._internal.constants import ENV_VARS_TO_PROPAGATE
 from torch._inductor.runtime.cache_dir_utils import default_cache_dir
 
 from curation.cluster.view import has_unnoticed_loss, live_nodes, pinned_to, this_node
-from curation.dataset.storage import Storage
 from curation.environment import in_environment
 from curation.fetch.location import file_system
 from curation.plural import plural
+from curation.storage.storage import Storage
 from model.data.faults import is_passing
 from model.training._output import output_folder
 from model.training.launch import failures

@@ -12,9 +12,9 @@ from pathlib import Path
 import numpy as np
 import torch
 
-from curation.dataset.storage import Storage
 from curation.runs.curves import Curves
 from curation.runs.files import BATCHES, METRICS, batches_file
+from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from model.training._output import Folder, log_folder, upload_logs
 from model.training.launch.attempt import Attempt

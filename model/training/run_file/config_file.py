@@ -20,8 +20,8 @@ import yaml
 from pydantic import TypeAdapter, ValidationError
 
 from curation.data_files import naming_odd_spaces, read_yaml
-from curation.dataset.as_written import fault, fitted, shown
 from curation.dataset.shard_summary import CAPTION_COLUMNS
+from curation.lists.as_written import fault, fitted, shown
 from curation.plural import plural
 from model.data.subset import DECISION_FILE
 from model.training.run_file._fine_tuning_keys import unusable_key

@@ -14,8 +14,8 @@ from safetensors import SafetensorError
 from safetensors.torch import load, save
 from torch import Tensor
 
-from curation.dataset.storage import REQUESTS_AT_ONCE, Storage
 from curation.runs.files import caption_file, caption_files
+from curation.storage.storage import REQUESTS_AT_ONCE, Storage
 from model.data.faults import retry
 from model.data.selection import Selection
 from model.training._output import Folder, read_file, remove_files, write_file

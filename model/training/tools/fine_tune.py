@@ -15,9 +15,9 @@ from typing import Any
 import numpy as np
 import yaml
 
-from curation.dataset.storage import Storage
 from curation.dataset.trigger_word import has_trigger, with_placeholder_filled
 from curation.plural import agreeing, plural
+from curation.storage.storage import Storage
 from model.data._splits import held_out_folders
 from model.data.buckets import nearest_size, sizes
 from model.data.photos import is_photo_folder

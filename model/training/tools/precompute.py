@@ -29,8 +29,8 @@ import torch
 from curation.clips.mask import MASK
 from curation.dataset import shard_summary
 from curation.dataset.copies import LATENTS_NOTE, clips_in_latents, note_copy
-from curation.dataset.storage import Storage
 from curation.plural import agreeing, plural
+from curation.storage.storage import Storage
 from model._device import default_device
 from model.data.dataset import ClipDataset
 from model.data.latents import autoencoder_hash, latent_mask, pack_latents, posterior

@@ -15,9 +15,9 @@ import numpy as np
 import yaml
 
 from curation.data_files import read_yaml
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from curation.plural import plural
+from curation.storage.storage import Storage
 from model.data.buckets import sizes
 from model.data.selection import fits, select
 from model.data.shards import DataError

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import torch
 
-from curation.dataset.storage import Storage
 from curation.runs.files import STEPS, saved_steps, step_folder
+from curation.storage.storage import Storage
 from model.training._checks import stage_folder
 from model.training._output import Folder, is_there
 from model.training.checkpoints.manifest import (

@@ -15,15 +15,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.storage import Storage
-from curation.decisions.by_part import Scores
-from curation.decisions.decide import decided_part, judge_part
-from curation.decisions.part_scores import PartScores
-from curation.decisions.reasons import Bound, Reason, columns_read, occurring, reasons
-from curation.decisions.score_table import connect
-from curation.decisions.split import COLUMN, SPLITS, held_out
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.score_table import connect
+from pipelines.catalog.verdicts.decide import decided_part, judge_part
+from pipelines.catalog.verdicts.reasons import Bound, Reason, columns_read, occurring, reasons
+from pipelines.catalog.verdicts.split import COLUMN, SPLITS, held_out
 
 FOLDER = "decisions/parts"
 VERSION = 2

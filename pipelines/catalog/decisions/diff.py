@@ -13,13 +13,13 @@ import duckdb
 import pyarrow as pa
 
 from curation.dataset.schema import BY_HAND
-from curation.decisions.by_part import most_first
-from curation.decisions.reasons import KEPT_BY_HAND
-from curation.decisions.score_table import connect, text
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions._parts import DecisionPart
 from pipelines.catalog.decisions.files import parts_in_sql, record_and_parts
+from pipelines.catalog.scores.by_part import most_first
+from pipelines.catalog.scores.score_table import connect, text
 from pipelines.catalog.tables.tasks import over_parts
+from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND
 
 UNSAVED = "unsaved rules"
 """Stands for a decision that nobody has saved; no decision can have this name."""

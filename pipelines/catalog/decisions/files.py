@@ -1,6 +1,6 @@
 """Decisions of a dataset: thresholds applied to its scores and written beside them. No frame is decoded.
 
-    decisions/NAME.parquet   clip_id, keep, reasons (`curation.decisions.decide.TABLE`), by clip_id; in its metadata
+    decisions/NAME.parquet   clip_id, keep, reasons (`verdicts.decide.TABLE`), by clip_id; in its metadata
                              the rules, what they resolved to, and counts; with a validation split, the column `split`
     decisions/NAME.yaml      these again, for people
     decisions/parts/         the rows of a large dataset, which NAME.parquet then lists (`_decision_parts`)
@@ -31,22 +31,22 @@ from curation.data_files import read_yaml
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.schema import BY_HAND
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
-from curation.decisions import decide as decisions
-from curation.decisions import presets
-from curation.decisions.by_part import Scores
-from curation.decisions.choices import choices_of, merged
-from curation.decisions.reasons import Bound, judged_score, read_for
-from curation.decisions.rules import DECISION_NAME, Rules, parse_rule, parse_rules
-from curation.decisions.sampling_rules import SPLIT
-from curation.decisions.score_table import text
-from curation.decisions.split import COLUMN, SPLITS, sides
+from curation.rules import presets
+from curation.rules.choices import choices_of, merged
+from curation.rules.rules import DECISION_NAME, Rules, parse_rule, parse_rules
+from curation.rules.sampling_rules import SPLIT
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, VERSION, PartedRows, fraction_of, write_parts
 from pipelines.catalog.decisions._parts import DecisionPart as DecisionPart
 from pipelines.catalog.decisions._parts import write_unsaved as write_unsaved
 from pipelines.catalog.rows.parts import is_large
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.score_table import text
 from pipelines.catalog.tables.spill import local_file
 from pipelines.catalog.transaction import transaction
+from pipelines.catalog.verdicts import decide as decisions
+from pipelines.catalog.verdicts.reasons import Bound, judged_score, read_for
+from pipelines.catalog.verdicts.split import COLUMN, SPLITS, sides
 
 _RECORD = b"clipmill_decision"  # key of the Parquet file's metadata
 

@@ -3,22 +3,28 @@
 A mapping or file with `extends: NAME` starts from the rules of that decision, or if there is none, of that preset.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from curation.clips.delivery import MAX_LOSS
 from curation.data_files import naming_odd_spaces, read_yaml
-from curation.dataset.as_written import shown
 from curation.dataset.schema import BY_HAND
-from curation.decisions import presets
-from curation.decisions.by_part import Scores
-from curation.decisions.choices import choices_of, with_changes
-from curation.decisions.repairs import OVERLAYS
-from curation.decisions.rules import EXTENDS, NO_MASKS, Rules, RulesError, is_decision, parse_rules
+from curation.lists.as_written import shown
+from curation.rules import presets
+from curation.rules.choices import choices_of, with_changes
+from curation.rules.repairs import OVERLAYS
+from curation.rules.rules import EXTENDS, NO_MASKS, Rules, RulesError, is_decision, parse_rules
+from curation.rules.sampling_rules import COPIES
+from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import names, read_decision, saved_name
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.verdicts.reasons import judged_score, read_for
 
+PARTLY_APPLIED = "these rules apply only to the clips that have their score"
+_PERCENTAGES = {"drop_lowest", "drop_highest"}
 GivenRules = Rules | Mapping[str, Any] | str | Path
 Say = Callable[[str], object]
 
@@ -37,11 +43,11 @@ def read_rules(given: GivenRules, dataset: Dataset, scores: Scores, say: Say) ->
 
 def preset_rules(name: str, scores: Scores, say: Say, dataset: Dataset | None = None) -> Rules:
     """A preset's rules, as far as the dataset has their scores; see also `with_job_rules`."""
-    rules, left_out = presets.fitted(name, scores)
+    rules, left_out = fitted(name, scores)
     if left_out:
         say(f"preset {name}: left out, because no clip of this dataset has the score: {', '.join(left_out)}")
-    if partly := presets.partly_measured(rules.as_data()["rules"], scores, crop=rules.crop):
-        say(f"preset {name}: {presets.PARTLY_APPLIED}: {', '.join(partly)}")
+    if partly := partly_measured(rules.as_data()["rules"], scores, crop=rules.crop):
+        say(f"preset {name}: {PARTLY_APPLIED}: {', '.join(partly)}")
     return rules if dataset is None else with_job_rules(name, rules, dataset, scores, say)
 
 
@@ -107,3 +113,48 @@ def _on_top(base: Rules, own: Rules, written: Mapping[str, Any]) -> Rules:
             rules[rule.score] = rule
     combined = Rules(tuple(rules.values()), crop)
     return with_changes(combined, choices_of(own)) if choices_of(own) else combined
+
+
+def fitted(name: str, scores: Scores) -> tuple[Rules, list[str]]:
+    """The preset's rules for this dataset, and the scores whose rules were left out because nothing measured them."""
+    data = presets.read(name)
+    wanted: Mapping[str, Any] = data["rules"]
+    if data.get("crop") == "auto":
+        wanted = {"crop_loss": None, **wanted}
+    known = {score.name for score in scores.filterable}
+    scores.read("near_duplicate" if rule == COPIES else rule for rule in wanted)
+
+    def is_measured(rule: str) -> bool:
+        score = "near_duplicate" if rule == COPIES else rule
+        return score in known and bool(scores.measured[scores.score(score).name].scored)
+
+    kept = {each: rule for each, rule in wanted.items() if is_measured(each)}
+    crop = data.get("crop") if "crop_loss" in kept else None
+    kept = keeping_unmeasured(kept, partly_measured(kept, scores, crop=bool(crop)))
+    rules = parse_rules({"rules": kept, "on_error": data["on_error"], "crop": crop}, scores=scores.filterable)
+    return rules, [each for each in wanted if each not in kept]
+
+
+def partly_measured(rules: Mapping[str, Any], scores: Scores, *, crop: bool) -> list[str]:
+    """The rules whose score some clips have, while others have neither a value nor an error.
+
+    Percentages of a model's score are not among them: a job may run a model only on the clips that it still keeps.
+    A retired model's are, since new clips cannot get it; unless it failed on some clips, which must stay dropped.
+    """
+
+    def is_for_all_clips(name: str) -> bool:
+        if not _PERCENTAGES.intersection(rules[name] or ()) or scores.score(name).role is None:
+            return True
+        stored = scores.provenance(scores.score(name))
+        return not stored.failed and any(map(retired_model, stored.models))
+
+    names = [name for name in rules if name != COPIES and is_for_all_clips(name)]
+    score_of = {name: "crop_area" if name == "crop_loss" else name for name in names}
+    read_for(scores, list(score_of.values()), crop)
+    counts = {name: scores.measured[judged_score(scores, score, crop).name] for name, score in score_of.items()}
+    return [name for name, count in counts.items() if count.scored + count.failed and count.unscored > count.failed]
+
+
+def keeping_unmeasured(rules: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
+    """The rules, of which the named ones keep a clip without a value. `crop_loss` may be None, for its default."""
+    return {**rules, **{name: (rules[name] or {"max": MAX_LOSS}) | {"on_error": "keep"} for name in names}}

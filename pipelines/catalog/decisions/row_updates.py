@@ -13,16 +13,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.schema import BY_HAND
-from curation.dataset.storage import Storage
-from curation.decisions.by_part import Scores
-from curation.decisions.clip_ids import id_numbers, with_ids
-from curation.decisions.decide import checksum
-from curation.decisions.part_scores import PartScores
-from curation.decisions.reasons import Bound, Reason, columns_read, reasons
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, DecisionPart, Entry, fraction_of, part_rows, write_rows
 from pipelines.catalog.decisions.files import decision_parts, store
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.clip_ids import id_numbers, with_ids
+from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.tables.tasks import over_parts
+from pipelines.catalog.verdicts.decide import checksum
+from pipelines.catalog.verdicts.reasons import Bound, Reason, columns_read, reasons
 
 
 def saved_rows(dataset: Dataset, name: str, clip_ids: pa.Array) -> pa.Table:

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.rules import RulesError
+from curation.rules.rules import RulesError
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.journal import Edits
 

@@ -6,7 +6,7 @@ import weakref
 from pathlib import Path
 from typing import Any
 
-from curation.dataset.store_cache import as_listed
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.queries.stamps import current_files

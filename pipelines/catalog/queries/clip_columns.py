@@ -7,12 +7,12 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.column_reader import without_halves
-from curation.decisions.columns import DERIVED
-from curation.decisions.score_columns import nullable
+from curation.rules.columns import DERIVED
 from curation.scorers.captions.kinds import EDITED
 from curation.scorers.transcript import writing
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import TAGS
+from pipelines.catalog.scores.score_columns import nullable
 
 _MANUAL = pa.schema([(EDITED, pa.string()), (writing.EDITED, pa.string()), (TAGS, pa.list_(pa.string()))])
 _LARGE = ("embedding", "fingerprint", "copy_signature")

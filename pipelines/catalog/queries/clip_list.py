@@ -11,11 +11,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.large_columns import reordered
-from curation.decisions.by_part import Scores
-from curation.decisions.clip_ids import places_of_ids
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.part_scores import PartScores
 from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.clip_ids import places_of_ids
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import PartScores
 
 _LEAST_SORTED = 1024  # clips; further pages then need no pass over the parts
 

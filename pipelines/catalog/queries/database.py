@@ -16,9 +16,9 @@ import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.decisions.score_table import open_sources, text
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.stamps import readable
+from pipelines.catalog.scores.score_table import open_sources, text
 from pipelines.catalog.tables.spill import current_source_files, spilling
 
 

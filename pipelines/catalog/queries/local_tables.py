@@ -15,10 +15,10 @@ import pyarrow as pa
 from curation.dataset.column_writer import write_batches
 from curation.dataset.extra_columns import with_free_names
 from curation.dataset.footers import read_footer
-from curation.decisions.score_table import connect, view_clips
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.scores.score_table import connect, view_clips
 from pipelines.catalog.tables.spill import local_file
 
 _COPIES: dict[tuple[int, str], deque[tempfile.TemporaryDirectory[str]]] = {}

@@ -6,9 +6,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.decisions.clip_set import ClipSet
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
 from pipelines.catalog.queries.parted_scores import PartedScores
+from pipelines.catalog.scores.clip_set import ClipSet
 
 
 class _Changed(NamedTuple):

@@ -13,10 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.schema import CLIPS, Score
-from curation.dataset.store_cache import SMALL_BYTES, as_listed
-from curation.decisions.by_part import EMBEDDINGS, Scores
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.part_scores import PartScores, digest_of, score_of
+from curation.storage.store_cache import SMALL_BYTES, as_listed
 from pipelines.catalog.dataset import Dataset, DatasetError, is_segment
 from pipelines.catalog.decisions.sets import read_set
 from pipelines.catalog.queries.database import Database
@@ -25,6 +22,9 @@ from pipelines.catalog.rows import part_cache
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.part_cache import PartCache
 from pipelines.catalog.rows.parts import ClipPart, clip_parts, is_large, joined_parts
+from pipelines.catalog.scores.by_part import EMBEDDINGS, Scores
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import PartScores, digest_of, score_of
 from pipelines.catalog.tables.tasks import over_parts
 
 _T = TypeVar("_T")

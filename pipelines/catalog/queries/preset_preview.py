@@ -2,18 +2,18 @@
 
 import shlex
 
-from curation.decisions import presets
-from curation.decisions.decide import resolve, summary
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.given_rules import fitted
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.verdicts.decide import resolve, summary
 from pipelines.catalog.words.formatting import clip_count, count, repair_words
 
 
 def clean_preview(dataset: Dataset) -> list[str]:
     """Lines for a terminal; none where the preset's scores are not measured. Nothing is written."""
     scores = whole_scores(open_catalog(dataset))
-    rules, _ = presets.fitted("clean", scores)
+    rules, _ = fitted("clean", scores)
     if not rules.rules:
         return []
     found = summary(scores, resolve(scores, rules))

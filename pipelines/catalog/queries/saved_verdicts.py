@@ -6,11 +6,11 @@ from tempfile import TemporaryDirectory
 import numpy as np
 import pyarrow as pa
 
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.part_scores import PartScores
 from pipelines.catalog.decisions.files import DecisionPart, parts_in_sql
 from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import PartScores
 
 
 def kept_clips(scores: PartedScores, saved: Sequence[DecisionPart]) -> ClipSet:

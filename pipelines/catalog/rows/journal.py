@@ -20,11 +20,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.segment import parquet_bytes
 from curation.scorers.captions.kinds import EDITED
 from curation.scorers.transcript import writing
+from curation.storage.arrow_memory import arrow_file
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows import corrected_columns, corrected_scores
 from pipelines.catalog.transaction import transaction

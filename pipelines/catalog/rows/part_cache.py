@@ -27,12 +27,12 @@ from typing import Any, NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.footers import FOOTERS
-from curation.dataset.memory_cache import MemoryCache
-from curation.dataset.storage import Storage
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.part_scores import Call, Missing, Results, digest_of
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.memory_cache import MemoryCache
+from curation.storage.storage import Storage
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import Call, Missing, Results, digest_of
 
 _FOLDER = "cache/decisions"
 _INSTALLS = "cache/installs"

@@ -17,12 +17,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.column_reader import check_version, open_columns
-from curation.dataset.storage import Storage
-from curation.dataset.store_cache import as_listed
-from curation.decisions.score_table import connect, open_sources
+from curation.storage.storage import Storage
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset, is_compacted, is_segment
 from pipelines.catalog.rows.corrected_rows import CorrectedRows, Row
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.scores.score_table import connect, open_sources
 from pipelines.catalog.tables.read import read_batches
 from pipelines.catalog.tables.spill import current_source_files
 from pipelines.catalog.tables.tasks import over_parts

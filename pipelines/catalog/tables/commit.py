@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import pyarrow as pa
 
-from curation.dataset.attempts import restore_lost
 from curation.dataset.column_writer import write_batches
-from curation.dataset.storage import Storage
+from curation.storage.attempts import restore_lost
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
 from workers.tasks import each, stop_if_abandoned
 

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.segment import ADDED_INDEX
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import is_compacted
 from pipelines.catalog.tables.read import read_batches
 

@@ -8,10 +8,10 @@ import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from curation.dataset.attempts import PREFIX
-from curation.dataset.owner import Held, owned, shares_locks
-from curation.dataset.storage import Storage
-from curation.dataset.store_cache import afresh
+from curation.storage.attempts import PREFIX
+from curation.storage.locks import Held, owned, shares_locks
+from curation.storage.storage import Storage
+from curation.storage.store_cache import afresh
 from pipelines.catalog.dataset import DatasetError
 
 TABLES_LOCK = ".lease.lock"

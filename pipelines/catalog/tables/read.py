@@ -10,8 +10,8 @@ import pyarrow.compute as pc
 
 from curation.dataset.column_reader import check_version, open_columns
 from curation.dataset.schema import CLIPS, SOURCES
-from curation.dataset.storage import Storage
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, is_segment
 from workers import tasks
 

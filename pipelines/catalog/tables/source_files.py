@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.column_reader import open_columns
 from curation.dataset.schema import SOURCES
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, is_segment, latest_sources
 from pipelines.catalog.tables.commit import stage_file
 from pipelines.catalog.tables.files import numbered

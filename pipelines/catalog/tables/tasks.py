@@ -6,7 +6,7 @@ from itertools import chain, islice
 from operator import length_hint
 from typing import Any, TypeVar
 
-from curation.decisions.score_columns import THREADS
+from pipelines.catalog.scores.score_columns import THREADS
 from workers.tasks import BlockValue, each
 
 _WIDE_TASK_BYTES = 1536 << 20  # with the worker's own process; see tests/benchmarks/large_datasets/changes.py

@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from curation.dataset.schema import BY_HAND, Score
-from curation.decisions.columns import WITHOUT_COLUMN
-from curation.decisions.decide import Outcome
-from curation.decisions.reasons import DROPPED_BY_HAND, Reason
-from curation.decisions.sampling_rules import BALANCE, COPIES, SPLIT
+from curation.rules.columns import WITHOUT_COLUMN
+from curation.rules.sampling_rules import BALANCE, COPIES, SPLIT
+from pipelines.catalog.verdicts.decide import Outcome
+from pipelines.catalog.verdicts.reasons import DROPPED_BY_HAND, Reason
 from pipelines.catalog.words.reasons import filter_name, reason_words
 
 ANY_OF, ALL_OF = "|", "&"

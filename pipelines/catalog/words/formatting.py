@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable
 from statistics import fmean
 from typing import Any, TypeGuard
 
-from curation.dataset.numbers import is_large_integer
 from curation.dataset.schema import BY_HAND
+from curation.lists.numbers import is_large_integer
 
 _NAMED = 8
 _OVER_FRAMES: dict[str, Callable[[list[float]], float]] = {"low": min, "high": max, "mean": fmean}

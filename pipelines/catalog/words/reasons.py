@@ -8,13 +8,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from curation.dataset.schema import Score
-from curation.decisions.by_part import Scores
-from curation.decisions.columns import BUILT_IN
-from curation.decisions.repairs import OVERLAYS
-from curation.decisions.sampling_rules import BALANCE
 from curation.fetch.member import file_name
+from curation.rules.columns import BUILT_IN
+from curation.rules.repairs import OVERLAYS
+from curation.rules.sampling_rules import BALANCE
 from curation.scoring.column import Words
 from curation.url_secrets import without_secrets
+from pipelines.catalog.scores.by_part import Scores
 
 _WITHOUT_SCORE = {
     "copies worse": "copy of a better clip",

@@ -11,9 +11,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from curation.dataset.schema import BY_HAND
-from curation.decisions import presets
-from curation.decisions.columns import WITHOUT_COLUMN, filterable
-from curation.decisions.rules import RulesError
+from curation.rules import presets
+from curation.rules.columns import WITHOUT_COLUMN, filterable
+from curation.rules.rules import RulesError
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import names, read_decision, write_decision
 from pipelines.catalog.decisions.given_rules import read_rules

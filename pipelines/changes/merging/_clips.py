@@ -21,7 +21,7 @@ from curation.dataset.column_reader import ColumnReader, check_version, naming_d
 from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.segment import PRUNED
-from curation.dataset.storage import TEMPORARY_PREFIX, Storage
+from curation.storage.storage import TEMPORARY_PREFIX, Storage
 from curation.weights.registry import full_version
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.commit import finish_compaction, stage_file

@@ -11,12 +11,12 @@ from curation.dataset.entries import MARK, TYPES
 from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
-from curation.decisions.lacking import written_columns
 from curation.scoring.column import SCORED_ON
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.merging._members import Member, reading
 from pipelines.errors import Refused
 from pipelines.inputs.columns import widest
+from pipelines.store.missing_scores import written_columns
 
 _NEAR = "near_duplicate"
 NEAR_COLUMNS = (*written_columns([_NEAR]), "duplicate_of")

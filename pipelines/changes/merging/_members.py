@@ -8,9 +8,9 @@ from itertools import count, groupby
 from urllib.parse import urlsplit
 
 from curation.dataset.parts import Part, Parts, canonical_uri, read_parts
-from curation.dataset.storage import Storage
 from curation.fetch.location import local_uri
 from curation.plural import plural
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.stamps import Stamps, table_files
 from pipelines.catalog.words.formatting import some_of

@@ -14,8 +14,8 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import CONTENT_ID, SOURCES
 from curation.dataset.video_identity import file_keys, video_ids
-from curation.decisions.score_table import connect
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.scores.score_table import connect
 from pipelines.catalog.tables.commit import stage_file
 from pipelines.catalog.tables.files import in_groups, names_after, numbered
 from pipelines.catalog.tables.spill import insert

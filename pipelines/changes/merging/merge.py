@@ -13,15 +13,15 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import product
 
-from curation.dataset import attempts
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.entries import CAPTION
 from curation.dataset.parts import NAME, Parts, read_parts, write_parts
-from curation.dataset.storage import DESKTOP_FILES, TEMPORARY_PREFIX, Storage
-from curation.decisions.rules import RulesError
 from curation.fetch.location import local_uri
 from curation.fetch.store_urls import distinct
 from curation.plural import plural
+from curation.rules.rules import RulesError
+from curation.storage import attempts
+from curation.storage.storage import DESKTOP_FILES, TEMPORARY_PREFIX, Storage
 from curation.weights.registry import have_one_scale
 from curation.weights.retired import mixed_version
 from pipelines.catalog.dataset import Dataset, DatasetError

@@ -18,12 +18,12 @@ from curation.dataset import shard_summary
 from curation.dataset.copies import LATENTS_CHANGED, LATENTS_NOTE, forget_copy
 from curation.dataset.parts import canonical_uri
 from curation.dataset.segment import parquet_bytes
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from curation.plural import plural
 from curation.runs.files import CAPTIONS, DATASETS, SAMPLES, caption_files_of
 from curation.runs.sample_files import ORDER
 from curation.runs.videos import delete_files_showing, files_showing
+from curation.storage.storage import Storage
 from curation.stored_records import NewerFormat, parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.words.formatting import clip_count

@@ -30,8 +30,8 @@ from curation.dataset.shard_listing import (
     with_rows,
     write_listing,
 )
-from curation.dataset.storage import TEMPORARY_PREFIX, Storage
 from curation.dataset.versions import Hold, Versions
+from curation.storage.storage import TEMPORARY_PREFIX, Storage
 from pipelines.changes.removal.media import Show
 from pipelines.changes.removal.shards import _copy_others, _index, _updated, contents, log
 

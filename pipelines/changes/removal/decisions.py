@@ -9,10 +9,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.by_part import Scores
-from curation.decisions.rules import DECISION_NAME, RulesError
+from curation.rules.rules import DECISION_NAME, RulesError
+from curation.storage.arrow_memory import arrow_file
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import (
     bounds_of,
@@ -25,6 +24,7 @@ from pipelines.catalog.decisions.files import (
 from pipelines.catalog.decisions.row_updates import change_choices, is_current, replace_rows, saved_rows
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import forget_parts, whole_scores
+from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.transaction import transaction
 from pipelines.changes.removal.media import Show
 from pipelines.report.page import write_report

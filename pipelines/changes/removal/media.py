@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from curation.dataset.media import is_in_part
 from curation.dataset.segment import PRUNED
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.catalog.tables.change import Change, Complete, FileContents, media_of, unchanged
 from pipelines.store.small_sources import LOCATION_COLUMNS, copy_to_new_tar, tar_bytes, with_new_locations
 

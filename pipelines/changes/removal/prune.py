@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts
 from pipelines.catalog.rows.corrected_rows import CorrectedRows

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from curation.dataset.parts import canonical_uri
-from curation.dataset.storage import Storage
 from curation.plural import plural
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.outputs import revoke_outputs
 from pipelines.catalog.tables.unfinished import JOB, MERGE

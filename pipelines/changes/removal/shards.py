@@ -16,7 +16,6 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset import shard_summary
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.segment import add_member, parquet_bytes
 from curation.dataset.shard_listing import (
     VersionError,
@@ -27,8 +26,9 @@ from curation.dataset.shard_listing import (
     totals,
     write_listing,
 )
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 from pipelines.catalog.words.formatting import clip_count
 from pipelines.changes.removal.media import Show, key, members
 from pipelines.export.shards.layout import GROUPS, OWN_DIGEST, SOURCES, write_summary

@@ -16,8 +16,8 @@ from curation.dataset.entries import MARK
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
-from curation.decisions.columns import filterable, is_joined
 from curation.errors import CannotDecode
+from curation.rules.columns import filterable, is_joined
 from curation.scorers.transcript import writing
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.rows.corrected_rows import read_footage

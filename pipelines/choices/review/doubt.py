@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 import numpy as np
 
-from curation.decisions.by_part import Scores
-from curation.decisions.decide import Marked
-from curation.decisions.part_scores import PartScores
-from curation.decisions.reasons import Bound, judged_score, read_for
-from curation.decisions.score_table import high_column, low_column
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.score_table import high_column, low_column
+from pipelines.catalog.verdicts.decide import Marked
+from pipelines.catalog.verdicts.reasons import Bound, judged_score, read_for
 from pipelines.catalog.words.reasons import reason_words
 
 _SCORES = ("overlay_area", "continuity", "text_area", "frame_drift", "crop_loss", "trim_loss")

@@ -11,13 +11,15 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.schema import BY_HAND
-from curation.decisions.by_part import Scores, as_set, at_places, select_clips
-from curation.decisions.clip_ids import with_ids
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.columns import WITHOUT_COLUMN, Column
-from curation.decisions.decide import Marked, judge
-from curation.decisions.part_scores import PartScores, digest_of
-from curation.decisions.reasons import (
+from curation.rules.columns import WITHOUT_COLUMN, Column
+from pipelines.catalog.rows.journal import REVIEWED, Change, Edits
+from pipelines.catalog.scores.by_part import Scores, as_set, at_places, select_clips
+from pipelines.catalog.scores.clip_ids import with_ids
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import PartScores, digest_of
+from pipelines.catalog.scores.videos import video_numbers
+from pipelines.catalog.verdicts.decide import Marked, judge
+from pipelines.catalog.verdicts.reasons import (
     Bound,
     Reason,
     choices,
@@ -29,8 +31,6 @@ from curation.decisions.reasons import (
     pruned_clips,
     remembered,
 )
-from curation.decisions.videos import video_numbers
-from pipelines.catalog.rows.journal import REVIEWED, Change, Edits
 from pipelines.choices.review.doubt import Doubts, Evidence, doubts_in
 
 SCREEN = 8

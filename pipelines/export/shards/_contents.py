@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 import duckdb
 
-from curation.decisions.score_table import quote
 from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
+from pipelines.catalog.scores.score_table import quote
 
 _TOTALS = "count(*), count(DISTINCT source_id), sum(round({} * 1e6)), min(source_id), max(source_id)"
 _TRIMMED_S = "coalesce(clean_end_s - clean_start_s, duration_s)"

@@ -14,10 +14,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.clips.correction import stored_parts
-from curation.dataset.arrow_memory import arrow_file
 from curation.dataset.shard_listing import INDEX, SPLITS, TAR, inside, shard_id
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 from pipelines.export.shards._samples import EncodedCopy, Sample
 
 KEY = "encoding"

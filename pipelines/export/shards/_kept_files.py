@@ -16,17 +16,17 @@ import pyarrow.parquet as pq
 
 from curation.clips.delivery import TONE_MAPPED
 from curation.dataset.public_rows import count_secrets
-from curation.dataset.storage import Storage
-from curation.decisions.flawed_captions import count_unrepaired
-from curation.decisions.score_table import connect, quote, view_clips
-from curation.decisions.split import COLUMN
-from curation.decisions.stale import count_stale
 from curation.errors import writing_scratch
 from curation.scorers.captions.scorer import ORIGINALS
+from curation.storage.storage import Storage
 from pipelines.catalog.decisions.files import DecisionPart
 from pipelines.catalog.queries.local_tables import join_edits
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.scores.score_table import connect, quote, view_clips
+from pipelines.catalog.statistics.flawed_captions import count_unrepaired
 from pipelines.catalog.tables.tasks import over_parts
+from pipelines.catalog.verdicts.split import COLUMN
+from pipelines.catalog.verdicts.stale import count_stale
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._samples import RELATIVE
 from workers.tasks import threads

@@ -26,18 +26,18 @@ import pyarrow.parquet as pq
 from curation.clips.delivery import COLUMNS
 from curation.dataset.schema import CLIPS
 from curation.dataset.shard_listing import Entry
-from curation.dataset.storage import TEMPORARY_PREFIX, Storage
-from curation.dataset.store_cache import forget_listings
-from curation.decisions.flawed_captions import unrepaired_warning
-from curation.decisions.repairs import limit_of
-from curation.decisions.stale import stale_words
+from curation.rules.repairs import limit_of
+from curation.storage.storage import TEMPORARY_PREFIX, Storage
+from curation.storage.store_cache import forget_listings
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name, decision_parts, read_decision, splits_of
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.rows.parts import clip_parts, is_large
+from pipelines.catalog.statistics.flawed_captions import unrepaired_warning
 from pipelines.catalog.tables.tasks import over_parts, show_step
 from pipelines.catalog.transaction import open_for_reading
+from pipelines.catalog.verdicts.stale import stale_words
 from pipelines.export.kept import check_none_gone, secrets_warning
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._encoded import all_shards, encoding_key, find_encoded

@@ -22,7 +22,7 @@ from curation.clips.delivery import (
     plan_delivery,
 )
 from curation.clips.mask import MASK, MaskBox, mask_data
-from curation.dataset.plain_text import without_controls
+from curation.lists.plain_text import without_controls
 from curation.scorers.captions.kinds import clip_caption
 from curation.scorers.captions.scorer import ORIGINALS
 from curation.url_secrets import without_secrets

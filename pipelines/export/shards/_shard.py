@@ -14,14 +14,14 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset import schema
-from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.attempts import is_in_attempt
 from curation.dataset.held_copies import HeldCopies, matches_index
 from curation.dataset.shard_listing import shard_id, stored_id
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
 from curation.dataset.video_identity import video_id
 from curation.errors import CannotDecode
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.attempts import is_in_attempt
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.media import BLOCK, checked_member, stored_media, why
 from pipelines.export.shards._encoded import KEY, encoding_key, has_encoded, read_encoded

@@ -20,15 +20,15 @@ import yaml
 from curation.clips.mask import MASK
 from curation.dataset.schema import BY_HAND, scores_of
 from curation.dataset.shard_listing import inside, shard_id, version_of
-from curation.dataset.storage import Storage
-from curation.decisions.repairs import masks_overlays
-from curation.decisions.split import SPLITS, TRAIN
 from curation.fetch.content_credentials import SOURCE_TYPE
+from curation.rules.repairs import masks_overlays
+from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.verdicts.split import SPLITS, TRAIN
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import recorded_filters
 from pipelines.export.shards._contents import Contents, by_license, by_model, by_source_type, totals

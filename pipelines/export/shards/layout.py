@@ -17,9 +17,9 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset import shard_summary
-from curation.dataset.arrow_memory import arrow_file
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.storage.arrow_memory import arrow_file
+from curation.storage.storage import Storage
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.export.shards._samples import Sample
 

@@ -10,8 +10,8 @@ from typing import NamedTuple
 from curation.dataset.held_copies import HeldCopies
 from curation.dataset.shard_listing import TAR, entries
 from curation.dataset.versions import Hold, Versions
-from curation.decisions.rules import DECISION_NAME
 from curation.plural import plural
+from curation.rules.rules import DECISION_NAME
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.outputs import as_owner_of_export
 

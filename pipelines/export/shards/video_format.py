@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from curation.advice import Advised
 from curation.clips.delivery import AS_STORED, OutputFormat, Size
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import DatasetError
 

@@ -49,19 +49,19 @@ import pyarrow.parquet as pq
 
 from curation.clips.delivery import AS_STORED, OutputFormat
 from curation.dataset import schema, shard_summary
-from curation.dataset.attempts import TASKS, revoke_runs
 from curation.dataset.shard_listing import add_version, check_format, totals, write_listing
-from curation.dataset.storage import Storage
-from curation.dataset.store_cache import afresh, as_listed, forget_listings
 from curation.dataset.versions import Versions
-from curation.decisions.repairs import limit_of, masks_overlays, repairs_of
-from curation.decisions.rules import read_share
-from curation.decisions.sampling_rules import SPLIT
-from curation.decisions.split import SPLITS, VALIDATION
+from curation.rules.repairs import limit_of, masks_overlays, repairs_of
+from curation.rules.rules import read_share
+from curation.rules.sampling_rules import SPLIT
+from curation.storage.attempts import TASKS, revoke_runs
+from curation.storage.storage import Storage
+from curation.storage.store_cache import afresh, as_listed, forget_listings
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.decisions.files import check_name, read_decision
 from pipelines.catalog.outputs import as_owner_of_export, removals
 from pipelines.catalog.transaction import open_for_reading
+from pipelines.catalog.verdicts.split import SPLITS, VALIDATION
 from pipelines.export.limits import rendering_limits
 from pipelines.export.shards._kept_files import Survey
 from pipelines.export.shards._plans import Plans, folder_of

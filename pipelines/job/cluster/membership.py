@@ -23,8 +23,8 @@ from ray.util import placement_group_table
 from curation.cluster.health_record import TASKS, Fault, HealthRecord, Scope
 from curation.cluster.nodes import Finding, RayNode
 from curation.cluster.view import ask_node, live_nodes, this_node
-from curation.dataset.attempts import ACTORS
-from curation.dataset.storage import Storage
+from curation.storage.attempts import ACTORS
+from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.job.resources.groups import Group, divide
 from pipelines.job.resources.share import Claim, Need, Share
@@ -49,7 +49,7 @@ class Grant(NamedTuple):
         markers: by which a worker recognises the dataset.
         driver: the node whose input files are the right ones.
         health: the job's record, which the executor reads and adds to.
-        run_kind: of the executor's `curation.dataset.attempts.Run`, by which the driver can revoke it.
+        run_kind: of the executor's `curation.storage.attempts.Run`, by which the driver can revoke it.
         cleared: the nodes that it leaves to a training run.
     """
 

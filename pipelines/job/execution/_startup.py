@@ -10,7 +10,7 @@ from ray.exceptions import RayError
 
 from curation.cluster import view
 from curation.cluster.health_record import Fault
-from curation.dataset.attempts import Attempt
+from curation.storage.attempts import Attempt
 from pipelines.job.execution._actors import Actor, ActorPool, now
 from pipelines.job.execution._launcher import Launcher
 from pipelines.job.execution.health import Health

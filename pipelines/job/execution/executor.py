@@ -16,8 +16,8 @@ from typing import Any, Literal, NamedTuple, Protocol, get_args
 import pyarrow as pa
 
 from curation.dataset.steps import set_idle
-from curation.dataset.storage import Storage
 from curation.scoring.prefetch import SERVER_BATCHES
+from curation.storage.storage import Storage
 from pipelines.errors import JobFailed
 from pipelines.job.resources.demands import Pool
 from workers.watchdog import Limits

@@ -16,7 +16,7 @@ from uuid import uuid4
 
 import pyarrow as pa
 
-from curation.dataset.attempts import shared_claim
+from curation.storage.attempts import shared_claim
 from curation.url_secrets import without_secrets
 from pipelines.errors import Refused
 from pipelines.job.execution._queue import places_for

@@ -20,7 +20,7 @@ import ray
 from ray.exceptions import RayError, RayTaskError
 
 from curation.cluster import view
-from curation.dataset.attempts import Run
+from curation.storage.attempts import Run
 from pipelines.job.cluster.membership import Grant
 from pipelines.job.execution._actors import Actor, ActorPool, Cost, able_actors, best_of, has_room, now
 from pipelines.job.execution._launcher import Launcher

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from curation.dataset import segment_copies
-from curation.dataset.quantities import write_bytes
+from curation.lists.quantities import write_bytes
 from curation.plural import plural
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task, given_by
+from curation.storage import segment_copies
 from pipelines.job.execution.workplace import Work
 from pipelines.spec import Spec
 from pipelines.spec.sections import Resources

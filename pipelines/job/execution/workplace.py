@@ -11,14 +11,14 @@ import pyarrow as pa
 
 from curation import gpu as _gpu
 from curation.cluster import connection
-from curation.dataset.segment_copies import keeping_copies
-from curation.dataset.storage import TEMPORARY_PREFIX
-from curation.decisions.rules import Rule
 from curation.machine import total_memory, workers_in_memory
 from curation.plural import plural
+from curation.rules.rules import Rule
 from curation.scorers.base import BuiltIn
 from curation.scoring.plan import Task, by_stage, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE
+from curation.storage.segment_copies import keeping_copies
+from curation.storage.storage import TEMPORARY_PREFIX
 from curation.weights.implementations import LOCAL_CAPTIONER
 from curation.weights.published import TRANSNETV2
 from pipelines.catalog.dataset import Dataset

@@ -16,8 +16,8 @@ from dataclasses import asdict, dataclass, field, replace
 from itertools import islice
 from typing import Literal, NamedTuple
 
-from curation.dataset.attempts import Revoked, with_claims
-from curation.dataset.storage import Storage
+from curation.storage.attempts import Revoked, with_claims
+from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from curation.url_secrets import public
 from pipelines.report.usage import Usage, UsageLog, parse_usage

@@ -10,8 +10,8 @@ import threading
 from types import TracebackType
 from typing import Any, Self
 
-from curation.decisions.score_table import COSTS
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.scores.score_table import COSTS
 from pipelines.job.status.live import Progress
 from pipelines.report.usage import Usage
 from pipelines.store.commit import job_name

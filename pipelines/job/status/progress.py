@@ -53,7 +53,7 @@ def line(progress: Progress) -> str:
 
 
 def sentence(progress: dict[str, Any]) -> str:
-    """The same of a job of the service (`pipelines.service.routes.ProgressOut`)."""
+    """The same of a job of the service (`pipelines.service.jobs.routes.ProgressOut`)."""
     videos = plural(progress["sources"], "video") if progress["sources"] else "- videos"
     parts = [progress["stage"] or "", f"{progress['sources_done']}/{videos}"]
     parts.append(plural(progress["clips"], "clip"))

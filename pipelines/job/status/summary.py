@@ -10,9 +10,6 @@ from rich.table import Table
 from rich.text import Text
 
 from curation.dataset.schema import CONTENT_ID, SOURCES
-from curation.decisions.decide import judge
-from curation.decisions.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
-from curation.decisions.lacking import FAILURES
 from curation.errors import NO_AUDIO
 from curation.fetch.member import file_name
 from curation.plural import plural
@@ -22,10 +19,13 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.statistics.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
+from pipelines.catalog.verdicts.decide import judge
 from pipelines.catalog.words.filters import drops
 from pipelines.catalog.words.formatting import clip_count, clock, count
 from pipelines.catalog.words.reasons import no_clip_words
 from pipelines.spec import Spec
+from pipelines.store.missing_scores import FAILURES
 
 # ----------------------------------------------------------------------------------------------------------------------
 # The lines of a job's summary that say what is not in its result: dropped clips, and lost videos or footage.

@@ -26,12 +26,12 @@ from typing import Any
 import cv2
 import numpy as np
 
-from curation.scorers.overlays.learning.footage import decoded
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import union_ratio
 from tests.benchmarks.clean_clips import clean, clean_run
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels, labelled_s
 from tests.benchmarks.harness import find_listed, print_table, read_list
+from tests.networks.overlays.footage import decoded
 
 _MOST_TEXT = 0.07
 _FLAWS = {

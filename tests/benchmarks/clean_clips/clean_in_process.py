@@ -5,11 +5,11 @@ from pathlib import Path
 from typing import Any
 
 from curation.dataset.segment import Segment
-from curation.decisions import presets
-from curation.decisions.columns import BUILT_IN
-from curation.decisions.matching import breaks
-from curation.decisions.rules import Rule, parse_rules
-from curation.decisions.sampling_rules import COPIES
+from curation.rules import presets
+from curation.rules.columns import BUILT_IN
+from curation.rules.matching import breaks
+from curation.rules.rules import Rule, parse_rules
+from curation.rules.sampling_rules import COPIES
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import Context
 from curation.source import SourceStage

@@ -20,12 +20,12 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from curation.scorers.overlays.learning.footage import VIDEOS
 from curation.video.probe import probe
 from tests.benchmarks.clean_clips import edits
 from tests.benchmarks.clean_clips.clean_in_process import Clean
 from tests.benchmarks.clean_clips.clean_labels import Labels
 from tests.benchmarks.harness import find_listed, new_parser, print_table, read_list, with_interval
+from tests.networks.overlays.footage import VIDEOS
 
 _SMALLEST_PX = 240
 _MARGIN_S = 0.1  # beside a labelled cut

@@ -19,7 +19,7 @@ import numpy as np
 
 import clipmill
 from curation.clips.mask import Mask, MaskBox, draw_mask
-from curation.decisions import presets
+from curation.rules import presets
 from tests.benchmarks.clean_clips import clean_labels
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels
 from tests.benchmarks.harness import file_hash, new_parser, print_table, read_list, with_interval

@@ -19,11 +19,11 @@ import pyarrow as pa
 
 import clipmill
 from curation.clips.delivery import COLUMNS, MAX_LOSS, plan_delivery
-from curation.decisions.choices import with_changes
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.decide import resolve
-from curation.decisions.rules import parse_rules
+from curation.rules.choices import with_changes
+from curation.rules.rules import parse_rules
 from pipelines.catalog.decisions.audit import estimate, random_order
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.verdicts.decide import resolve
 from pipelines.catalog.words.display import delivered_time
 from pipelines.choices.review.queue import SCREEN, Queue
 from tests.benchmarks.clean_clips import clean_labels as labels

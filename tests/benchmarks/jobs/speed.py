@@ -4,7 +4,7 @@ r"""The whole job, by default and with `--preset clean`, against a bare decode a
 
 For the videos of docs/results.md, and against the checkout of an earlier release:
 
-    python -m curation.weights.training_videos tests/benchmarks/lists/speed_videos.json FOLDER --part test
+    python -m tests.networks.videos tests/benchmarks/lists/speed_videos.json FOLDER --part test
     python -m tests.benchmarks.jobs.speed FOLDER --release CHECKOUT --only clean exact --python /path/to/v2d/bin/python
 
 `--release` or `--datasets` adds a table of the datasets of `--preset clean`:

@@ -28,7 +28,7 @@ import pyarrow.parquet as pq
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
-from pipelines.service.record import ENDED
+from pipelines.service.jobs.record import ENDED
 from tests.benchmarks.harness import new_parser, of_command, print_table
 from tests.pipelines.service.service_rig import Rig
 

@@ -29,7 +29,7 @@ Figures = dict[str, float]
 def write_shards(folder: Path, clips: int) -> None:
     """A folder of shards with its summary. Lengths, sizes and labels vary as the indexes say, not in the videos."""
     from curation.dataset import shard_summary
-    from curation.dataset.storage import Storage
+    from curation.storage.storage import Storage
     from model.data.shards import open_shard, write_index
     from tests.model.training.training_shards import clip, write_shard
 

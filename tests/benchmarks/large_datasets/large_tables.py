@@ -29,8 +29,8 @@ from curation.dataset import shard_summary
 from curation.dataset.extra_columns import conformed
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
-from curation.dataset.storage import Storage
 from curation.scorers.duplicates.neighbours import MATCH, PER_CLUSTER, centroids_in_groups
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables import _clip_files
 from pipelines.changes.merging import merge

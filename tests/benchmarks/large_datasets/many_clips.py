@@ -23,8 +23,8 @@ import pyarrow.parquet as pq
 
 from curation.dataset import schema
 from curation.dataset.segment import parquet_bytes
-from curation.dataset.storage import Storage
-from curation.decisions.caption_words import caption_columns
+from curation.storage.storage import Storage
+from pipelines.catalog.statistics.caption_words import caption_columns
 from tests.benchmarks.harness import new_parser
 from tests.synthetic import jpeg, mp4
 

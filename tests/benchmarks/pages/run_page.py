@@ -14,9 +14,9 @@ from pathlib import Path
 import psutil
 from playwright.sync_api import Browser
 
-from curation.dataset.storage import Storage
 from curation.runs.curves import Curves
 from curation.runs.files import CURVES, METRICS
+from curation.storage.storage import Storage
 from tests.benchmarks.harness import new_parser, print_table, timed
 from tests.browser import chromium
 from tests.pipelines.dashboard.pages import serving

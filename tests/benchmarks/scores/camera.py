@@ -3,7 +3,7 @@
     python -m tests.benchmarks.scores.camera FOLDER [--part tuning]
 
 FOLDER holds the videos of clean_videos.json, which has the labels of the test part. For the tuning part,
-curation/scorers/motion/learning/videos.json lists up to two clips of a video as (first frame, end frame, labels).
+tests/networks/camera/videos.json lists up to two clips of a video as (first frame, end frame, labels).
 The clips were model-labelled from still frames and slices through time, before either model ran on them. A borderline
 tuning clip has a second label; a clip with a cut inside or no discernible camera has none and is not counted.
 The network is trained on the tuning part.
@@ -24,9 +24,9 @@ from curation.scorers.overlays.bars import inside_bars
 from curation.video.frames import FilmFrames
 from curation.video.luma import ClipLuma, collecting
 from curation.video.probe import probe
-from curation.weights.training_videos import LISTS
 from tests.benchmarks.clean_clips.clean_labels import find_videos
 from tests.benchmarks.harness import new_parser, timed
+from tests.networks.videos import LISTS
 
 MODELS = {
     NAME: lambda scene, *_: label_and_confidence(scene.camera_path)[0],

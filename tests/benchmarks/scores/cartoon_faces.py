@@ -11,11 +11,11 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.scorers.overlays._crop import CERTAIN_FACE
 from curation.scorers.overlays._face_network import HEIGHTS_PX, WEIGHTS, FaceNetwork
 from curation.scorers.overlays.bars import Box
-from curation.scorers.overlays.learning.faces import Labelled, boxed_frames
+from curation.scorers.overlays.crop import CERTAIN_FACE
 from tests.benchmarks.harness import find_listed, new_parser, print_table, read_list, with_interval
+from tests.networks.overlays.faces import Labelled, boxed_frames
 
 _FOUND, _FALSE = 0.25, 0.1  # intersection over union; a cartoon's face has no agreed outline
 

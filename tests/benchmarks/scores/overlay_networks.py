@@ -20,9 +20,9 @@ from rich.progress import track
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Planes, most_different, shared_edges, size_for
 from curation.scorers.overlays.bars import Box, evenly
-from curation.scorers.overlays.learning.footage import FPS, VIDEOS, decoded
 from tests.benchmarks.clean_clips.clean_labels import MAX_CLIPS, WHOLE, Labels, find_videos
 from tests.benchmarks.harness import new_parser, print_table, with_interval
+from tests.networks.overlays.footage import FPS, VIDEOS, decoded
 
 Peaks = dict[str, list[float]]
 """Of one video and network: for each measure, the probabilities that it counts."""

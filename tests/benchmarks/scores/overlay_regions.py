@@ -19,10 +19,10 @@ from curation.scorers.overlays._regions import WEIGHTS, Region
 from curation.scorers.overlays._repair import CERTAIN
 from curation.scorers.overlays._searched import _EVEN
 from curation.scorers.overlays.bars import Box, evenly, inside_bars
-from curation.scorers.overlays.learning.footage import FPS, VIDEOS, decoded
 from curation.scorers.overlays.overlays import OverlaySearch, source_layout
 from tests.benchmarks.clean_clips import clean_labels
 from tests.benchmarks.harness import file_hash, new_parser
+from tests.networks.overlays.footage import FPS, VIDEOS, decoded
 
 _PULL, _USUAL_PULL = {"bias": 0.01}, 0.6  # of a weight towards 0
 # The other cues decide too few regions to be fitted. Their weights were chosen on the tuning part of `clean`.

@@ -22,7 +22,7 @@ import cv2
 import numpy as np
 from scipy.stats import spearmanr
 
-from curation.decisions import presets
+from curation.rules import presets
 from curation.scorers.motion.camera import LABELS
 from curation.source import SourceSettings, SourceStage
 from tests.benchmarks.harness import new_parser, print_table

@@ -35,13 +35,13 @@ from curation.cuts.cascade.detector import every_frame
 from curation.cuts.cascade.judge import Transition
 from curation.cuts.continuity import continuity
 from curation.cuts.cut import MIN_CONFIDENCE, Cut
-from curation.cuts.learning.films import FILMS
 from curation.cuts.pairs import HEIGHT, WIDTH, luma, thumb
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from tests.benchmarks.harness import find_listed, new_parser, print_table, read_list
 from tests.benchmarks.shot_detection import cut_sweep, hidden_cuts
 from tests.benchmarks.shot_detection.cut_datasets import load
+from tests.networks.cuts.films import FILMS
 
 MAX_FRAMES = 1200
 MIN_CONTINUITY = 0.7

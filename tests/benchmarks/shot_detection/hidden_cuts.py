@@ -15,11 +15,11 @@ import cv2
 import numpy as np
 
 from curation.cuts.cascade._transitions import transitions
-from curation.cuts.learning.films import FILMS
 from curation.cuts.pairs import HEIGHT, WIDTH, luma, thumb
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from tests.benchmarks.harness import find_listed, new_parser, read_list
+from tests.networks.cuts.films import FILMS
 
 SIDE = 24  # frames on each side of a cut
 CUTS_PER_VIDEO = 3

@@ -19,12 +19,12 @@ from typing import Any
 import av
 import numpy as np
 
-from curation.decisions import presets
-from curation.decisions.copies import _best_first, _groups
+from curation.rules import presets
 from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.verdicts.copies import _best_first, _groups
 from pipelines.spec import parse_spec
 from pipelines.spec.changes import resolve
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels, find_videos, labels_of

@@ -22,11 +22,11 @@ import pyarrow.parquet as pq
 
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.clip_set import ClipSet
 from curation.weights.registry import choose, name_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.search.find import Finder, Question, told
 from pipelines.search.index import FOLDER, update_index
 from pipelines.store.commit import ROWS_PER_FILE

@@ -23,16 +23,16 @@ from PIL import Image
 
 from curation.dataset.column_writer import write_batches
 from curation.dataset.schema import CLIPS
-from curation.dataset.storage import Storage
-from curation.decisions.by_part import Scores
-from curation.decisions.clip_set import ClipSet
 from curation.scorers.concepts.calibration import Phrases
 from curation.scorers.concepts.classifier import Classifier, Description, fit
+from curation.storage.storage import Storage
 from curation.weights.registry import Choice, choose, load, name_of
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.search import embedding_file, index, vectors
 from pipelines.search.vectors import Vectors, Wanted
 from tests.benchmarks.harness import new_parser
-from tests.curation.decisions.stored_scores import open_scores
+from tests.pipelines.catalog.stored_scores import open_scores
 
 FIRST = 20
 SENTENCES = {"tuning": slice(0, 100), "test": slice(100, 200)}

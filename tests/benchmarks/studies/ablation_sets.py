@@ -16,13 +16,13 @@ from typing import IO
 import av
 import numpy as np
 
-from curation.scorers.overlays.learning.footage import VIDEOS
 from curation.video.color import shown_frames, to_rgb
 from model.data.decode import turned
 from model.evaluation.trial import _STATIC_MOTION
 from pipelines.catalog.dataset import Dataset
 from tests.benchmarks.harness import find_listed, read_list
 from tests.model.training.training_shards import encode, write_shard
+from tests.networks.overlays.footage import VIDEOS
 
 CLIPMILL = (sys.executable, "-m", "pipelines.commands.main")
 SETS = ("pieces", "shots", "curated")

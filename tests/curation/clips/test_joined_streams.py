@@ -10,7 +10,7 @@ import pytest
 
 from curation.clips.clip import EncodedClip
 from curation.clips.cut import cut_clips
-from curation.video import bitstream
+from curation.video.bitstream import nal_units
 from curation.video.probe import probe
 from tests.curation.clips.clip_proof import psnr, span
 
@@ -28,9 +28,9 @@ def joined(tmp_path_factory):
     with av.open(folder / "whole.mp4") as whole, av.open(folder / "joined.mp4", "w") as out:
         stream = out.add_stream_from_template(whole.streams.video[0])
         for number, packet in enumerate(each for each in whole.demux() if each.size):
-            nals = bitstream.split(bytes(packet), 4)
-            kept = [nal for nal in nals if number != BARE or bitstream.nal_type("h264", nal) == bitstream.H264_IDR]
-            copy = av.Packet(bitstream.join(kept, 4))
+            nals = nal_units.split(bytes(packet), 4)
+            kept = [nal for nal in nals if number != BARE or nal_units.nal_type("h264", nal) == nal_units.H264_IDR]
+            copy = av.Packet(nal_units.join(kept, 4))
             copy.pts, copy.dts, copy.duration, copy.time_base = (
                 packet.pts,
                 packet.dts,

@@ -47,7 +47,7 @@ def test_a_folder_without_the_set_says_how_it_is_laid_out(tmp_path: Path) -> Non
     write(tmp_path, {"videos/a.mp4": ""})
     with pytest.raises(SystemExit, match="1 films and 0 lists of labels"):
         load("rai", tmp_path)
-    with pytest.raises(SystemExit, match="training_videos -h"):
+    with pytest.raises(SystemExit, match="videos -h"):
         load("films", tmp_path)
 
 

@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from curation.dataset.arrow_memory import arrow_file
+from curation.storage.arrow_memory import arrow_file
 
 pytestmark = pytest.mark.quick
 

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from curation.dataset.lists import ListError, NoColumn, read_list, suffix_of
+from curation.lists.reader import ListError, NoColumn, read_list, suffix_of
 from tests.curation.dataset.saved_lists import CSV, workbook
 
 pytestmark = pytest.mark.quick

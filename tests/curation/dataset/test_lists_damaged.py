@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 from hypothesis import given
 
-from curation.dataset.lists import ListError, read_list
+from curation.lists.reader import ListError, read_list
 from tests.curation.dataset.saved_lists import CSV, workbook
 from tests.damage import DAMAGE, ENDS, Damage, bounded, damaged
 

@@ -8,9 +8,9 @@ import pyarrow.parquet as pq
 import pytest
 from s3fs import S3File
 
-from curation.dataset import store_cache
 from curation.dataset.column_reader import open_columns
-from curation.dataset.storage import Storage
+from curation.storage import store_cache
+from curation.storage.storage import Storage
 from tests.sweeps import with_long
 
 pytestmark = pytest.mark.xdist_group("seaweedfs")

@@ -12,7 +12,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, MotoRequestHandler, create_backend_app
 from werkzeug.serving import make_server
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 
 pytestmark = pytest.mark.quick
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 
 pytestmark = pytest.mark.xdist_group("seaweedfs")
 

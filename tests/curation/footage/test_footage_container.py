@@ -12,7 +12,7 @@ import pytest
 
 from curation.clips.delivery import OutputFormat, plan_delivery
 from curation.clips.render import render_frames
-from curation.video.bitstream import join, split
+from curation.video.bitstream.nal_units import join, split
 from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from curation.video.bitstream import HEVC_SEI_PREFIX, HEVC_VPS, join, nal_type, split
+from curation.video.bitstream.nal_units import HEVC_SEI_PREFIX, HEVC_VPS, join, nal_type, split
 from tests.curation.footage.footage_videos import X264, curated, ffmpeg, joined
 
 _PATTERN = "-f lavfi -i testsrc2=s=128x64:r=25:d=0.4"

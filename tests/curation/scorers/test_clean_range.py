@@ -3,14 +3,14 @@
 import numpy as np
 import pytest
 
-from curation.decisions import presets
+from curation.rules import presets
 from curation.scorers.flaws.ranges import Flaw
 from curation.scorers.overlays import _repair
-from curation.scorers.overlays._crop import Cropper
 from curation.scorers.overlays._fades import dark_ranges
 from curation.scorers.overlays._regions import _shown
 from curation.scorers.overlays._repair import Overlay, Timeline, best_repair, trim_reason
 from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.crop import Cropper
 from curation.video.repeats import stutter
 from tests.curation.scorers.test_overlays import write
 from tests.curation.scorers.test_quality import SHOTS, luma

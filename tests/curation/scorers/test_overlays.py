@@ -14,7 +14,6 @@ from hypothesis import strategies as st
 
 from curation.dataset.segment import Segment
 from curation.scorers.flaws.stillness import still_fraction
-from curation.scorers.overlays._crop import Cropper, free_rectangles
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._network import Network
 from curation.scorers.overlays._regions import Region
@@ -22,6 +21,7 @@ from curation.scorers.overlays._repair import Timeline
 from curation.scorers.overlays._searched import AllFrames
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Box, exact_edges, inside_bars
+from curation.scorers.overlays.crop import Cropper, free_rectangles
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.decisions import presets
+from curation.rules import presets
 from curation.scorers.flaws.in_time import MAX_FLICKER, time_flaws
 from pipelines.commands.main import main
 from tests.curation.scorers.test_quality import SHOTS, luma

@@ -7,7 +7,7 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.decisions import presets
+from curation.rules import presets
 from curation.scorers.overlays.bars import split_screen
 from curation.scorers.quality import _measures as quality
 from curation.scorers.quality.scorer import Quality

@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from curation.video import bitstream
-from curation.video.packed import unpacked
-from curation.video.references import BFrameReferences
-from curation.video.vp9 import without_loop_filter
+from curation.video.bitstream import nal_units
+from curation.video.bitstream.packed import unpacked
+from curation.video.bitstream.references import BFrameReferences
+from curation.video.bitstream.vp9 import without_loop_filter
 from tests.damage import DAMAGE, ENDS, Damage, bounded, damaged
 from tests.examples import examples
 from tests.media import film
@@ -53,11 +53,11 @@ def stream(codec: str) -> tuple[bytes, list[bytes]]:
 def test_parameter_sets_are_read_or_refused(codec: str, damage: Damage, end: float, head: int | None) -> None:
     extradata = damaged(stream(codec)[0][:head], damage, end)
     with suppress(ValueError), bounded():
-        size, sets = bitstream.length_size(codec, extradata), bitstream.parameter_sets(codec, extradata)
+        size, sets = nal_units.length_size(codec, extradata), nal_units.parameter_sets(codec, extradata)
         assert all(nal and nal in extradata for nal in sets)
         if codec == "h264" and size:
-            known = [nal for nal in sets if bitstream.nal_type(codec, nal) in bitstream.PARAMETER_SETS[codec]]
-            assert sorted(bitstream.parameter_sets(codec, bitstream.avcc(sets, size))) == sorted(known)
+            known = [nal for nal in sets if nal_units.nal_type(codec, nal) in nal_units.PARAMETER_SETS[codec]]
+            assert sorted(nal_units.parameter_sets(codec, nal_units.avcc(sets, size))) == sorted(known)
 
 
 @pytest.mark.parametrize("codec", ["h264", "hevc"])
@@ -66,11 +66,11 @@ def test_parameter_sets_are_read_or_refused(codec: str, damage: Damage, end: flo
 def test_any_packet_is_split_into_units_of_its_own(
     codec: str, number: int, damage: Damage, end: float, head: int | None, size: int | None
 ) -> None:
-    packet = damaged(bitstream.join(bitstream.split(stream(codec)[1][number], 4), size)[:head], damage, end)
+    packet = damaged(nal_units.join(nal_units.split(stream(codec)[1][number], 4), size)[:head], damage, end)
     with bounded():
-        nals = bitstream.split(packet, size)
+        nals = nal_units.split(packet, size)
     assert all(nal and nal in packet for nal in nals)
-    assert bitstream.split(bitstream.join(nals, size), size) == nals
+    assert nal_units.split(nal_units.join(nals, size), size) == nals
 
 
 @examples(100)
@@ -128,17 +128,17 @@ def test_a_vp9_packet_that_ends_within_its_header_keeps_its_length() -> None:
 
 
 def test_a_length_with_nothing_behind_it_is_no_unit() -> None:
-    assert bitstream.split(b"\0\0\0\1\x65\0\0\0\x09", 4) == [b"\x65"]
+    assert nal_units.split(b"\0\0\0\1\x65\0\0\0\x09", 4) == [b"\x65"]
 
 
 @pytest.mark.parametrize("codec", ["h264", "hevc"])
 def test_a_header_that_ends_early_is_refused(codec: str) -> None:
     for end in range(1, 30):
         with pytest.raises(ValueError, match="header ends early"):
-            bitstream.parameter_sets(codec, stream(codec)[0][:end])
+            nal_units.parameter_sets(codec, stream(codec)[0][:end])
 
 
 @pytest.mark.parametrize("sets", [[], [b"\x68\x01"], [b"\x67\x64"]])
 def test_no_header_is_made_without_a_whole_sequence_parameter_set(sets: list[bytes]) -> None:
     with pytest.raises(ValueError, match="sequence parameter set"):
-        bitstream.avcc(sets, 4)
+        nal_units.avcc(sets, 4)

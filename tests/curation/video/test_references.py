@@ -11,11 +11,11 @@ import numpy as np
 import pytest
 
 from curation.cuts import detector
+from curation.video.bitstream.references import BFrameReferences
 from curation.video.decode import decode
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
 from curation.video.probe import packets_of, probe
-from curation.video.references import BFrameReferences
 from tests.media import small_bikes
 
 ONE = "ref=1:bframes=3"

@@ -6,10 +6,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from curation.video.bitstream.vp9 import _frames, without_loop_filter
 from curation.video.decode import decode
 from curation.video.info import VideoInfo
 from curation.video.probe import probe
-from curation.video.vp9 import _frames, without_loop_filter
 from tests.media import small_bikes
 
 FRAMES = 30

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 
 pytestmark = pytest.mark.quick
 

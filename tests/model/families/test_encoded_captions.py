@@ -7,8 +7,8 @@ import pytest
 import torch
 
 import clipmill
-from curation.dataset.storage import Storage
 from curation.runs.files import caption_files, caption_files_of
+from curation.storage.storage import Storage
 from model.families.wan.prompts import Prompts
 from model.training.checkpoints.manifest import CheckpointProblem
 from model.training.run import run

@@ -12,8 +12,8 @@ from PIL import Image
 from safetensors.torch import load_file
 
 import clipmill
-from curation.dataset.storage import Storage
 from curation.runs.files import saved_steps, step_folder
+from curation.storage.storage import Storage
 from model.data.shards import DataError
 from model.families.wan.family import Wan
 from model.tasks.lora_files import DIFFUSERS_FILE

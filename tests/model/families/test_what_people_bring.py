@@ -13,7 +13,7 @@ from PIL import Image
 from safetensors.torch import load_file, save_file
 
 import clipmill
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from model.commands.sample import sample as sample_command
 from model.commands.train import train as train_command
 from model.errors import ModelDirectoryError

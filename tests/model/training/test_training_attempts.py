@@ -10,9 +10,9 @@ import psutil
 import pytest
 import torch
 
-from curation.dataset import owner
-from curation.dataset.owner import file_locked
-from curation.dataset.storage import Storage
+from curation.storage import locks
+from curation.storage.locks import file_locked
+from curation.storage.storage import Storage
 from model.training import output_lock
 from model.training._output import file_sizes, output_folder, read_file, write_file
 from model.training.checkpoints.checkpoint import Checkpointer, publish
@@ -29,9 +29,9 @@ pytestmark = pytest.mark.xdist_group("seaweedfs")
 @pytest.fixture(params=["disk", "mount with local locks", "store"])
 def output(request, tmp_path, monkeypatch):
     monkeypatch.setenv(RUN_ID, "launch")
-    monkeypatch.setattr(owner, "RENEW_S", 0.1)
+    monkeypatch.setattr(locks, "RENEW_S", 0.1)
     if request.param == "mount with local locks":
-        monkeypatch.setattr(owner, "shares_locks", lambda _: False)
+        monkeypatch.setattr(locks, "shares_locks", lambda _: False)
     root = request.getfixturevalue("s3_bucket") if request.param == "store" else tmp_path
     with process_group(threads=0, cpu=True):
         yield output_folder(f"{root}/run")
@@ -131,20 +131,20 @@ def test_others_stay_out_after_a_takeover_and_after_the_replaced_attempt_has_end
 
 
 def test_a_late_renewal_does_not_take_the_lease_back(s3_bucket, monkeypatch):
-    monkeypatch.setattr(owner, "RENEW_S", 0.05)
+    monkeypatch.setattr(locks, "RENEW_S", 0.05)
     store, late = Storage(s3_bucket), b'{"id": "predecessor"}'
     with process_group(threads=0, cpu=True), owning(s3_bucket):
-        store.write(owner.NAME, late)
-        while store.read(owner.NAME) == late:
+        store.write(locks.NAME, late)
+        while store.read(locks.NAME) == late:
             time.sleep(0.02)
         confirm_current()
-    assert not store.exists(owner.NAME)
+    assert not store.exists(locks.NAME)
 
 
 def test_a_replaced_holder_leaves_the_lease_that_it_has_renewed_too_late(tmp_path):
-    with owner.leased(Storage(tmp_path), is_current=lambda: False):
+    with locks.leased(Storage(tmp_path), is_current=lambda: False):
         pass
-    assert (tmp_path / owner.NAME).exists()
+    assert (tmp_path / locks.NAME).exists()
 
 
 @pytest.mark.parametrize("place", ["disk", "store"])

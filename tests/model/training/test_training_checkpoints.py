@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from model.data.faults import is_passing
 from model.tasks import VideoModel
 from model.training.checkpoints._tensor_files import sound_tensor

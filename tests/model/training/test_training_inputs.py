@@ -10,7 +10,7 @@ import pytest
 import torch
 from PIL import Image
 
-from curation.decisions.videos import draws_of
+from curation.dataset.video_identity import draws_of
 from model.data.overlap import CLIP_DIGEST
 from model.families.svd.encode import Encoder
 from model.families.svd.starting_point import starting_point

@@ -10,7 +10,7 @@ import yaml
 from click.testing import CliRunner
 from PIL import Image
 
-from curation.decisions import presets
+from curation.rules import presets
 from model.commands.train import train
 from model.families.svd.starting_point import starting_point
 from model.training.run_file.config_file import ConfigError, parse_config

@@ -17,7 +17,7 @@ import pytest
 import torch
 from click.testing import CliRunner
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from model.commands.train import train
 from model.data.table import SampleTable
 from model.errors import CheckpointError

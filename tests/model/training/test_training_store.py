@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import torch
 
-from curation.dataset import owner as _lease
-from curation.dataset.storage import Storage
+from curation.storage import locks as _lease
+from curation.storage.storage import Storage
 from model.data.shards import find_shards, member_of, open_shard
 from model.training._output import StorePath, file_sizes
 from model.training.checkpoints.checkpoint import Checkpointer
@@ -23,9 +23,9 @@ from model.training.output_lock import own_output
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
 from model.training.tools.on_demand import export_checkpoint
-from pipelines.dashboard.run_page._charts import Charts, series
-from pipelines.dashboard.run_page._status import read_status
-from pipelines.dashboard.run_page.folder import RunFolder, Stage
+from pipelines.dashboard.run._charts import Charts, series
+from pipelines.dashboard.run._status import read_status
+from pipelines.dashboard.run.folder import RunFolder, Stage
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_runs import write_config
 from tests.object_store import counting

@@ -12,8 +12,8 @@ from torch.distributed.checkpoint.format_utils import dcp_to_torch_save
 
 import clipmill
 from curation.dataset import shard_summary
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Versions
+from curation.storage.storage import Storage
 from model.commands.train import train
 from model.data.shards import DataError
 from model.data.table import SampleTable

@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.decisions.matching import breaks
-from curation.decisions.rules import parse_rule
+from curation.rules.matching import breaks
+from curation.rules.rules import parse_rule
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.join import join
 from pipelines.changes.merging._columns import Combiner

@@ -19,13 +19,7 @@ from hypothesis import strategies as st
 
 from curation.dataset.column_reader import ColumnReader, SchemaError
 from curation.dataset.schema import SOURCES
-from curation.decisions import by_part, distributions
-from curation.decisions import statistics as other_columns
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.decide import resolve
-from curation.decisions.part_scores import PartScores
-from curation.decisions.rules import RulesError, parse_rules
-from curation.decisions.statistics import per_source, statistics
+from curation.rules.rules import RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions import _parts
 from pipelines.catalog.decisions.diff import diff
@@ -34,8 +28,15 @@ from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import PartedScores, whole_scores
 from pipelines.catalog.rows import part_cache, parts
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.scores import by_part
+from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.statistics import distributions
+from pipelines.catalog.statistics import funnel as other_columns
+from pipelines.catalog.statistics.funnel import per_source, statistics
 from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.transaction import open_for_reading
+from pipelines.catalog.verdicts.decide import resolve
 from pipelines.changes.removal.remove import remove_videos
 from pipelines.commands import _on_cluster
 from pipelines.commands.decide import decide_command

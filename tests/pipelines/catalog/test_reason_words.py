@@ -5,7 +5,7 @@ import pytest
 
 import clipmill
 from curation.dataset import schema
-from curation.decisions.columns import BUILT_IN
+from curation.rules.columns import BUILT_IN
 from pipelines.catalog.words.reasons import no_clip_words, reason_words, reasons_words
 
 pytestmark = pytest.mark.quick

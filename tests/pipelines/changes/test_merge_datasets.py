@@ -22,8 +22,8 @@ from pipelines.changes.join import join
 from pipelines.changes.merging.merge import Options, merge
 from pipelines.choices.writes import write_set
 from pipelines.commands.main import main
-from pipelines.dashboard.files import routes
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.registry import Registry
 from pipelines.job.output import locked, open_output
 from pipelines.store import commit
 from pipelines.store.commit import compact

@@ -12,8 +12,8 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.dataset.storage import Storage
 from curation.errors import CannotDecode
+from curation.storage.storage import Storage
 from model.data.shards import find_shards, open_shard, read_member, reindex
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset

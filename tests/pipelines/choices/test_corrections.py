@@ -18,10 +18,10 @@ from hypothesis.stateful import RuleBasedStateMachine, precondition, rule, run_s
 
 import clipmill
 from curation.clips.correction import MANUAL_CROP
-from curation.decisions.statistics import statistics
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import read_decision, read_rows
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.statistics.funnel import statistics
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import remove_videos

@@ -13,14 +13,14 @@ import pytest
 import yaml
 from click.testing import CliRunner, Result
 
-from curation.dataset.storage import Storage
-from curation.decisions import decide as decisions
-from curation.decisions.rules import Rule, Rules, RulesError
-from curation.decisions.score_columns import gather
+from curation.rules.rules import Rule, Rules, RulesError
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions import files as decide_module
 from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.scores.score_columns import gather
+from pipelines.catalog.verdicts import decide as decisions
 from pipelines.commands.main import main
 from tests.pipelines.decisions import decide
 from tests.pipelines.full_disk import full_disk
@@ -280,7 +280,7 @@ def test_an_export_of_a_decision_on_other_scores_warns(
     made = made.rename(tmp_path / "moved")  # so that nothing is known from the decision's own reading
     read = set[str]()
     monkeypatch.setattr(
-        "curation.decisions.part_scores.gather",
+        "pipelines.catalog.scores.part_scores.gather",
         lambda known, *more: (read.update(score.name for score in known), gather(known, *more))[1],
     )
     assert run("export", made).stderr == ""

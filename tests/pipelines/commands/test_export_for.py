@@ -11,7 +11,7 @@ import av
 import pytest
 from click.testing import CliRunner
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.commands.main import main
 from tests.pipelines.decisions import decide
 from tests.synthetic import Row, make_dataset, mp4

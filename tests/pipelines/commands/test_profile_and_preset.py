@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from curation.decisions import presets
+from curation.rules import presets
 from pipelines.commands import curate, score, submit
 from pipelines.spec import Spec
 

@@ -12,9 +12,9 @@ import yaml
 from click.testing import CliRunner
 from fsspec.config import conf
 
-from curation.dataset.storage import Storage
 from curation.fetch.input_policy import VARIABLE, InputPolicy
 from curation.fetch.store_urls import canonical, spellings
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main

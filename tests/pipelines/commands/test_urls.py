@@ -12,14 +12,14 @@ import pytest
 from click.testing import CliRunner
 from starlette.testclient import TestClient
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.common.registry import Registry
 from pipelines.service.app import create_app
 from pipelines.service.client import Client
-from pipelines.service.jobs import Jobs
+from pipelines.service.jobs.manager import Jobs
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films

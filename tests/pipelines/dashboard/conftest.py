@@ -11,9 +11,9 @@ import pytest
 from fastapi import FastAPI
 from playwright.sync_api import Browser, BrowserContext, Page
 
-from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard.files import routes
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.browse.routes import browse_routes
+from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.registry import Registry
 from tests.pipelines.catalog.copied import copied_dataset
 from tests.pipelines.catalog.topics import topic_dataset
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, serving, serving_app, watched

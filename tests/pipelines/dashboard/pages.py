@@ -20,7 +20,7 @@ import uvicorn
 from fastapi import FastAPI
 from playwright.sync_api import Page, Route, expect
 
-from pipelines.dashboard.navigation import STEPS
+from pipelines.dashboard.common.navigation import STEPS
 from tests.pipelines.service.service_rig import free_port
 
 RULES: dict[str, Any] = {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.07}}

@@ -7,7 +7,7 @@ from pathlib import Path
 import duckdb
 from playwright.sync_api import Page, expect
 
-from curation.decisions import presets
+from curation.rules import presets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.words import formatting

@@ -8,7 +8,7 @@ from playwright.sync_api import Page, expect
 import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.dashboard._browser import PAGE
+from pipelines.dashboard.browse.browser import PAGE
 from tests.pipelines.dashboard.pages import Network, wait_in_browse
 from tests.pipelines.decisions import decide
 from tests.synthetic import exchange_scores, make_dataset

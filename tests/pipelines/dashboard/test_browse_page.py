@@ -17,11 +17,11 @@ import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.rows.journal import Edits
-from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard.files import routes
-from pipelines.dashboard.registry import Registry
-from pipelines.service.auth import Failures, Gate
-from pipelines.service.tokens import TokenStore
+from pipelines.dashboard.browse.routes import browse_routes
+from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.registry import Registry
+from pipelines.service.auth.gate import Failures, Gate
+from pipelines.service.auth.tokens import TokenStore
 from tests.pipelines.dashboard.pages import ATTACK, RULES, WAIT_MS, opened, serving_app, wait_in_browse
 from tests.pipelines.decisions import decide
 from tests.synthetic import exchange_scores, make_dataset

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from nicegui import Client, core, ui
 
-from pipelines.dashboard.page import background
+from pipelines.dashboard.common.page import background
 
 
 def test_the_work_is_finished_and_nothing_is_drawn_or_logged(

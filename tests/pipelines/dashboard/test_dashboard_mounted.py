@@ -17,7 +17,7 @@ import sys
 from pathlib import Path
 import uvicorn
 from fastapi import FastAPI
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.common.registry import Registry
 from pipelines.dashboard.server import attach
 
 app = FastAPI()

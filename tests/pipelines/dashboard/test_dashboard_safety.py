@@ -55,8 +55,8 @@ def test_a_dataset_cannot_point_the_server_at_other_files(tmp_path: Path, media_
     import httpx
     from fastapi import FastAPI
 
-    from pipelines.dashboard.files import routes
-    from pipelines.dashboard.registry import Registry
+    from pipelines.dashboard.common.files import routes
+    from pipelines.dashboard.common.registry import Registry
 
     made = make_dataset(
         tmp_path / "data",
@@ -85,9 +85,9 @@ def test_a_dataset_cannot_point_the_server_at_other_files(tmp_path: Path, media_
 
 
 def test_scripts_are_kept_by_the_browser_only_under_the_link_of_this_version(server: str) -> None:
-    link = re.search(r'src="(/static/\w+)/browse/main.js"', fetch(f"{server}/d/films/browse")[2].decode())[1]
-    assert "immutable" in fetch(f"{server}{link}/browse/main.js")[1]["cache-control"]
-    for path in ("/static/older/browse/main.js", f"{link}/missing.js", f"{link}/..%2fserver.py"):
+    link = re.search(r'src="(/static/\w+)/browse/static/main.js"', fetch(f"{server}/d/films/browse")[2].decode())[1]
+    assert "immutable" in fetch(f"{server}{link}/browse/static/main.js")[1]["cache-control"]
+    for path in ("/static/older/browse/static/main.js", f"{link}/missing.js", f"{link}/..%2fserver.py"):
         assert fetch(server + path)[0] == 404
 
 
@@ -96,7 +96,7 @@ def test_only_requests_that_name_this_machine_are_answered(server: str) -> None:
 
 
 def test_a_cell_that_a_spreadsheet_would_run_is_disarmed() -> None:
-    from pipelines.dashboard.files import as_cells
+    from pipelines.dashboard.common.files import as_cells
 
     assert as_cells(pa.array(["=HYPERLINK(1)", "a=b", None])).to_pylist() == ["'=HYPERLINK(1)", "a=b", None]
     for column in (pa.array([["=1+1"]]), pa.array(["=1+1"], pa.large_string()), pa.array(["=1+1"]).dictionary_encode()):

@@ -7,13 +7,13 @@ import pytest
 from fastapi import FastAPI
 from starlette.testclient import TestClient
 
-from curation.decisions.by_part import Scores
-from curation.decisions.rules import parse_rules
+from curation.rules.rules import parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.files import routes
-from pipelines.dashboard.registry import Registry
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.registry import Registry
 from tests.pipelines.decisions import decide
 from tests.synthetic import exchange_scores, make_dataset, move_media
 
@@ -58,7 +58,7 @@ def test_rows_are_read_once_and_anew_when_the_dataset_has_changed(
 ) -> None:
     made, asked, read = make_dataset(tmp_path / "data", clips=12, media=False), [], Scores.rows
     monkeypatch.setattr(Scores, "rows", lambda table, places, **how: asked.append(places) or read(table, places, **how))
-    monkeypatch.setattr("pipelines.dashboard.datasets._MOST_ROWS", 4)
+    monkeypatch.setattr("pipelines.dashboard.common.datasets._MOST_ROWS", 4)
     opened = OpenDataset("data", Dataset(str(made)))
     first = opened.rows([3, 1, 99])
     assert [row["place"] for row in first] == [3, 1]

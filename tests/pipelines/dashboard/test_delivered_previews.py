@@ -13,9 +13,9 @@ import pytest
 from playwright.sync_api import Page, expect
 
 import clipmill
-from curation.decisions.rules import parse_rules
+from curation.rules.rules import parse_rules
 from curation.video.color import to_rgb
-from pipelines.dashboard.view import write_rules
+from pipelines.dashboard.common.view import write_rules
 from pipelines.report.page import write_report
 from tests.pipelines.dashboard.pages import fetch
 from tests.pipelines.export.cropping import flawed_dataset

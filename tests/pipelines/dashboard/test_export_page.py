@@ -23,12 +23,12 @@ from starlette.testclient import TestClient
 
 import clipmill
 from pipelines.commands.main import main
-from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard.export_page import _preview
-from pipelines.dashboard.export_page.routes import export_routes
-from pipelines.dashboard.files import routes
-from pipelines.dashboard.registry import Registry
-from pipelines.trainers.all import TRAINERS
+from pipelines.dashboard.browse.routes import browse_routes
+from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.registry import Registry
+from pipelines.dashboard.export import _preview
+from pipelines.dashboard.export.routes import export_routes
+from pipelines.trainers.formats.all import TRAINERS
 from tests.pipelines.dashboard.pages import WAIT_MS, serving_app, watched
 from tests.pipelines.export.long_clips import long_dataset
 

@@ -15,15 +15,15 @@ from fastapi import FastAPI
 from playwright.sync_api import expect
 
 import clipmill
-from curation.decisions import by_part
-from curation.decisions.estimates import sample_of
-from curation.decisions.rules import parse_rules
+from curation.rules.rules import parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries import parted_scores
 from pipelines.catalog.rows.part_cache import exploring
-from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.registry import Registry
+from pipelines.catalog.scores import by_part
+from pipelines.catalog.verdicts.estimates import sample_of
+from pipelines.dashboard.browse.routes import browse_routes
+from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.registry import Registry
 from pipelines.selection import conditions
 from tests.benchmarks.large_datasets.many_clips import write_dataset
 from tests.pipelines.dashboard.pages import fetch, kept_by_duckdb, kept_clips, serving_app, settled

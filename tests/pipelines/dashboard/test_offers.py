@@ -8,13 +8,13 @@ from unittest.mock import Mock, call
 import pytest
 
 from curation.advice import split_advice
-from curation.decisions.flawed_captions import unrepaired_warning
-from curation.decisions.stale import stale_words
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.dashboard._scoring import enqueue
-from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.statistics_page import _overview, read_statistics
-from pipelines.dashboard.view import read_view
+from pipelines.catalog.statistics.flawed_captions import unrepaired_warning
+from pipelines.catalog.verdicts.stale import stale_words
+from pipelines.dashboard.browse.scoring import enqueue
+from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.view import read_view
+from pipelines.dashboard.statistics.statistics_page import _overview, read_statistics
 from pipelines.spec.changes import Scoring
 from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset

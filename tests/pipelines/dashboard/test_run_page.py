@@ -15,14 +15,14 @@ from fastapi import FastAPI
 from playwright.sync_api import expect
 
 import clipmill
-from curation.dataset.storage import Storage
 from curation.runs import curves
 from curation.runs.files import step_folder
-from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard.files import routes
-from pipelines.dashboard.registry import ListedRun, Registry, Runs
-from pipelines.dashboard.run_page.folder import datasets_of, is_run
-from pipelines.dashboard.run_page.routes import run_routes
+from curation.storage.storage import Storage
+from pipelines.dashboard.browse.routes import browse_routes
+from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.registry import ListedRun, Registry, Runs
+from pipelines.dashboard.run.folder import datasets_of, is_run
+from pipelines.dashboard.run.routes import run_routes
 from tests.pipelines.dashboard.pages import ATTACK, fetch, serving_app
 from tests.pipelines.dashboard.written_runs import add_attempt, add_batch, add_steps, add_video, write_run
 from tests.pipelines.decisions import decide
@@ -293,5 +293,5 @@ def test_a_run_brings_its_datasets_and_needs_no_torch(folder, run):
     assert is_run(str(run))
     assert not is_run(str(folder / "template"))
     assert datasets_of([str(run), str(run)]) == [str(folder / "template")]
-    code = "import sys, pipelines.dashboard.run_page.routes; sys.exit('torch' in sys.modules)"
+    code = "import sys, pipelines.dashboard.run.routes; sys.exit('torch' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code]).returncode == 0

@@ -18,14 +18,14 @@ from playwright.sync_api import expect
 
 import clipmill
 from curation.dataset.versions import Hold, Versions
-from curation.decisions.stale import stale_words
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.journal import Edits
-from pipelines.dashboard import _task
-from pipelines.dashboard.files import routes
-from pipelines.dashboard.registry import Registry, Runs
-from pipelines.dashboard.shards_page._exports import export_rows
-from pipelines.dashboard.shards_page.routes import shards_routes
+from pipelines.catalog.verdicts.stale import stale_words
+from pipelines.dashboard.common import task
+from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.registry import Registry, Runs
+from pipelines.dashboard.shards._exports import export_rows
+from pipelines.dashboard.shards.routes import shards_routes
 from pipelines.export.shards.write import export
 from tests.pipelines.dashboard.pages import serving_app
 from tests.pipelines.dashboard.written_runs import add_batch, write_run
@@ -129,9 +129,9 @@ def test_header_crops_are_chosen_for_a_decision_that_crops(laptop, address, out)
 
 
 def test_shards_are_not_written_beside_the_datasets_job(out, monkeypatch):
-    monkeypatch.setattr(_task, "read_job", lambda _: SimpleNamespace(running=True))
+    monkeypatch.setattr(task, "read_job", lambda _: SimpleNamespace(running=True))
     with pytest.raises(DatasetError, match="still running"):
-        _task.Export(Dataset(out), "default").write()
+        task.Export(Dataset(out), "default").write()
     assert state(out)[0] == "not written"
 
 
@@ -199,13 +199,13 @@ def test_one_page_at_a_time_writes_an_export_and_can_stop_it(address, out, monke
         return export(*arguments, **options)
 
     has_begun, may_continue = threading.Event(), threading.Event()
-    monkeypatch.setattr(_task, "export", held_up)
+    monkeypatch.setattr(task, "export", held_up)
     link, body = f"{address}/d/{out.name}/shards", {"export": "default"}
     assert httpx.post(f"{link}/write", json=body).json()["running"]
     has_begun.wait(60)
     assert httpx.post(f"{link}/write", json=body).status_code == 409
     with pytest.raises(DatasetError, match="from another page"):
-        _task.Export(Dataset(out), "default").write()
+        task.Export(Dataset(out), "default").write()
     httpx.post(f"{link}/stop")
     may_continue.set()
     while "running" in (status := httpx.get(f"{link}/task").json()):

@@ -9,10 +9,10 @@ from playwright.sync_api import Browser, expect
 from starlette.testclient import TestClient
 
 import clipmill
-from pipelines.dashboard._browse_routes import browse_routes
-from pipelines.dashboard._takedown import takedown_routes
-from pipelines.dashboard.files import routes
-from pipelines.dashboard.registry import Registry
+from pipelines.dashboard.browse.routes import browse_routes
+from pipelines.dashboard.browse.takedown import takedown_routes
+from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.registry import Registry
 from tests.pipelines.dashboard.pages import WAIT_MS, serving_app, watched
 from tests.synthetic import make_dataset
 

@@ -6,10 +6,10 @@ import pytest
 import clipmill
 from curation.clips.delivery import plan_delivery
 from curation.scorers.frames import ClipFrames
-from curation.scorers.overlays._crop import Cropper
 from curation.scorers.overlays._repair import Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import weights_of
 from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.crop import Cropper
 from curation.scorers.overlays.marks import repair_columns
 from curation.video.luma import Timing
 from tests.synthetic import make_dataset

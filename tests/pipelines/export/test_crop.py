@@ -16,8 +16,8 @@ import pytest
 
 from curation.clips.cut import cut_clips
 from curation.clips.render import render
-from curation.decisions.rules import RulesError, parse_rules
 from curation.errors import CannotDecode
+from curation.rules.rules import RulesError, parse_rules
 from curation.video.decode import decode
 from curation.video.frames import FilmFrames
 from curation.video.planes import stored_planes

@@ -19,7 +19,7 @@ from model.data.shards import open_shard, scan_tar
 from model.training.run_file.config_file import parse_config
 from model.training.stage_data.samples import stage_data
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.dashboard._task import Cancelled, Export
+from pipelines.dashboard.common.task import Cancelled, Export
 from pipelines.export.shards._shard import INDEX
 from pipelines.export.shards.write import ERRORS, Exported, export
 from tests.pipelines.decisions import decide

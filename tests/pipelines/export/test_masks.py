@@ -16,8 +16,8 @@ from PIL import Image, ImageFilter
 
 import clipmill
 from curation.clips.mask import MASK, draw_mask, parse_mask
-from curation.decisions.repairs import AREA_INPUTS, mask_area
-from curation.decisions.rules import RulesError, parse_rules
+from curation.rules.repairs import AREA_INPUTS, mask_area
+from curation.rules.rules import RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.rows.parts import is_large

@@ -13,8 +13,8 @@ from click.testing import CliRunner
 import clipmill
 from curation.dataset import versions as versions_module
 from curation.dataset.shard_listing import VersionError
-from curation.dataset.storage import Storage
 from curation.dataset.versions import REMOVAL, Hold, Versions
+from curation.storage.storage import Storage
 from model.data.shards import ShardError, member_of
 from model.data.table import SampleTable
 from pipelines.catalog.dataset import Dataset, DatasetError

@@ -12,7 +12,7 @@ import pytest
 
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.run import Order, export_for
 from tests.media import Shot, make_film
 from tests.pipelines.decisions import decide

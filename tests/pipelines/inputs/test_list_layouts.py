@@ -181,7 +181,7 @@ def test_a_row_that_cannot_be_understood_is_refused_with_its_line(tmp_path: Path
 def test_a_list_beyond_a_limit_is_refused_before_it_is_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, start: bytes, filler: bytes, limit: str
 ) -> None:
-    monkeypatch.setattr("curation.dataset._list_files.ALWAYS_BYTES", 20 << 20)
+    monkeypatch.setattr("curation.lists.files.ALWAYS_BYTES", 20 << 20)
     out = io.BytesIO(gzip.compress(start) + gzip.compress(filler * (1 << 20)) * 64)
     (tmp_path / name).write_bytes(out.getvalue() + b"never reached: it would be called a broken gzip file")
     with pytest.raises(InputError, match=limit):

@@ -170,7 +170,7 @@ def test_a_dataset_whose_times_a_release_missed_keeps_its_clips_until_the_list_c
     spec = job(path, tmp_path / "out", scores=CHEAP)
     with in_process():
         with pytest.MonkeyPatch.context() as as_released:
-            as_released.setattr("curation.dataset.list_layout.span_columns", lambda *_: [])
+            as_released.setattr("curation.lists.layout.span_columns", lambda *_: [])
             before = curate(spec).clips()
         as_of_a_release(tmp_path / "out")
         assert before["frames"].to_pylist() == [60]

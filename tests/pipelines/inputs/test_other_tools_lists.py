@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from curation.dataset.lists import read_list
 from curation.fetch.location import expand_braces
+from curation.lists.reader import read_list
 from model.data.shards import find_shards
 from pipelines.api.whole_job import curate
 from pipelines.errors import Refused

@@ -12,8 +12,8 @@ from click.testing import CliRunner
 from PIL import Image
 
 import clipmill
-from curation.dataset.storage import Storage
 from curation.fetch.archives import Archive
+from curation.storage.storage import Storage
 from pipelines.commands.curate import resolve
 from pipelines.commands.main import main
 from pipelines.inputs.partition import Owner, write_seen

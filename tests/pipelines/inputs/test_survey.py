@@ -8,14 +8,14 @@ import duckdb
 import pyarrow as pa
 import pytest
 
-import curation.dataset.lists
+import curation.lists.reader
 import pipelines.inputs.sources
 import pipelines.inputs.survey
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.score_table import connect
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.scores.score_table import connect
 from pipelines.errors import Refused
 from pipelines.inputs.contents import Contents
 from pipelines.inputs.sources import FOUND
@@ -101,7 +101,7 @@ def test_a_temporary_folder_that_is_full_is_refused_in_one_line(
 def test_a_list_is_not_held_in_memory(kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Python's memory for a list, and for what is done of it, hardly grows with it; DuckDB's is bounded."""
     monkeypatch.setattr(pipelines.inputs.sources, "LONG_LIST", 2000)
-    monkeypatch.setattr(curation.dataset.lists, "_AT_ONCE", 2000)
+    monkeypatch.setattr(curation.lists.reader, "_AT_ONCE", 2000)
     monkeypatch.setattr(pipelines.inputs.survey, "_AT_ONCE", 2000)
 
     def peak(number: int) -> int:

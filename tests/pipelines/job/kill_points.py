@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 
 

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from curation.clips.render import stream_of
-from curation.scorers.overlays._crop import aligned_columns
+from curation.scorers.overlays.crop import aligned_columns
 from pipelines.api.whole_job import curate
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process

@@ -5,7 +5,7 @@ from click.testing import CliRunner
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.service.form import fields
+from pipelines.service.jobs.form import fields
 from tests.curation.cuts.test_one_shot import JUMP, edited
 from tests.pipelines.job.in_process import in_process
 

@@ -10,12 +10,12 @@ import pytest
 import clipmill
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.rules import parse_rules
+from curation.rules.rules import parse_rules
 from curation.scorers.duplicates import neighbours
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.dashboard.clip_page import read_clip
-from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.view import View
+from pipelines.dashboard.browse.clip_page import read_clip
+from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.view import View
 from pipelines.spec.changes import resolve
 from pipelines.store.commit import compact
 from pipelines.store.duplicates import near_duplicates_of

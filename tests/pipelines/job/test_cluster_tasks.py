@@ -12,8 +12,8 @@ import pytest
 import ray
 from click.testing import CliRunner
 
-from curation.dataset.storage import Storage
 from curation.scorers.duplicates import neighbours as _neighbours
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.commands.main import main
 from pipelines.job.execution.workplace import Workplace

@@ -14,8 +14,8 @@ from curation.fetch.input_policy import InputPolicy
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.job.plan import Node, make_plan, measured
-from pipelines.service._store import JobError
-from pipelines.service.jobs import Jobs
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.jobs.store import JobError
 from pipelines.spec import read_spec
 from pipelines.spec.changes import Scoring
 from tests.pipelines.fake_ray import FakeRay

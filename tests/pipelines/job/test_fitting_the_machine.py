@@ -8,8 +8,8 @@ import pytest
 from curation import machine
 from curation.clips.render import render
 from curation.cluster import connection
-from curation.dataset.storage import Storage
 from curation.source import position
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.errors import Refused
 from pipelines.job import space

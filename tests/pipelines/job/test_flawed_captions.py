@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.decisions import flawed_captions
 from pipelines.api.whole_job import curate
+from pipelines.catalog.statistics import flawed_captions
 from pipelines.commands.main import main
 from pipelines.errors import JobFailed
 from pipelines.job.execution.executor import Event

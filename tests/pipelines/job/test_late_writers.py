@@ -18,11 +18,11 @@ import pytest
 import ray
 
 import clipmill
-from curation.dataset import _fence
-from curation.dataset.attempts import ACTORS, PREFIX, TASKS, Attempt, Revoked, Run, claimed, revoke_runs, writing_as
 from curation.dataset.segment import segment_name
 from curation.dataset.steps import Steps
-from curation.dataset.storage import Storage
+from curation.storage import fence as _fence
+from curation.storage.attempts import ACTORS, PREFIX, TASKS, Attempt, Revoked, Run, claimed, revoke_runs, writing_as
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.export.shards.write import export
 from pipelines.job.status import live

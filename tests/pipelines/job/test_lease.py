@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-import curation.dataset.owner
-from curation.dataset.owner import NAME, Held, leased
-from curation.dataset.storage import Storage
+import curation.storage.locks
+from curation.storage.locks import NAME, Held, leased
+from curation.storage.storage import Storage
 from pipelines.commands.main import main
 from pipelines.errors import Refused
 from pipelines.job.output import locked
@@ -21,9 +21,9 @@ from tests.pipelines.conftest import Faults
 
 HOLD = """
 import sys
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.commands.main import main
-from curation.dataset.owner import leased
+from curation.storage.locks import leased
 with leased(Storage(sys.argv[1])):
     print("held", flush=True)
     sys.stdin.read()
@@ -33,7 +33,7 @@ with leased(Storage(sys.argv[1])):
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, seconds in (("RENEW_S", 0.2), ("SILENT_S", 3.0), ("_SETTLE_S", 0.2)):
-        monkeypatch.setattr(curation.dataset.owner, name, seconds)
+        monkeypatch.setattr(curation.storage.locks, name, seconds)
 
 
 @pytest.fixture
@@ -67,14 +67,14 @@ def test_a_process_of_this_machine_that_was_killed_is_replaced_at_once(storage: 
     process.wait()
     began = time.monotonic()
     with leased(storage):
-        assert time.monotonic() - began < curation.dataset.owner.SILENT_S
+        assert time.monotonic() - began < curation.storage.locks.SILENT_S
 
 
 def test_one_elsewhere_is_replaced_when_it_falls_silent(storage: Storage) -> None:
     storage.fs.pipe_file(storage.path(NAME), json.dumps({"id": "x", "host": "elsewhere", "pid": 1}).encode())
     began = time.monotonic()
     with leased(storage):
-        assert time.monotonic() - began >= curation.dataset.owner.SILENT_S
+        assert time.monotonic() - began >= curation.storage.locks.SILENT_S
 
 
 def test_one_elsewhere_that_lives_is_not_replaced(storage: Storage) -> None:
@@ -128,7 +128,7 @@ def test_on_a_store_that_ignores_conditions_one_of_two_has_it_too(
     storage: Storage, s3_faults: Faults, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(s3_faults, "ignores_conditions", True)
-    monkeypatch.setattr(curation.dataset.owner, "_SETTLE_S", 2.0)
+    monkeypatch.setattr(curation.storage.locks, "_SETTLE_S", 2.0)
     with leased(storage):
         assert "ignores If-None-Match" in caplog.text
         with pytest.raises(Held), leased(storage):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import pipelines.job.curate
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.errors import JobFailed
 from pipelines.job.status.live import SILENT_S, Progress, describe, read_live, told

@@ -15,9 +15,9 @@ import pytest
 from curation.cuts.cut import Cut
 from curation.cuts.ranges import Range, joined, split, tapered
 from curation.dataset.steps import FOLDER
-from curation.dataset.storage import Storage
 from curation.source import _shots as source_shots
 from curation.source._clips import _ClipMaker
+from curation.storage.storage import Storage
 from curation.video import frames as video_frames
 from curation.video.probe import probe
 from pipelines.api.whole_job import curate

@@ -11,7 +11,7 @@ import pytest
 import ray
 from click.testing import CliRunner
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.commands.main import main
 from pipelines.errors import Refused

@@ -13,16 +13,16 @@ import webdataset
 
 from curation.dataset import schema
 from curation.dataset.shard_summary import CAPTION_COLUMNS
-from curation.decisions import presets
-from curation.decisions.lacking import lacking, measures_of_tasks
 from curation.scorers.captions import captioners
 from curation.scorers.captions.answers.check import Written
 from curation.weights.compat import ensure_torchvision
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.given_rules import fitted
 from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.search.find import Finder, Question, told
 from pipelines.spec import Spec, parse_spec
+from pipelines.store.missing_scores import lacking, measures_of_tasks
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
 from tests.media import film_frames
 from tests.pipelines.decisions import decide
@@ -139,9 +139,9 @@ def test_the_offline_profile_fills_every_column_that_it_has_a_model_for(
     assert all(row["flow_s"] > 0 and row["images_s"] > 0 and row["text_s"] > 0 for row in spent)
     kept = decide(dataset, {"near_duplicate": {"max": 0.93, "on_error": "keep"}}, "unlike")
     assert kept["clips"] == {"candidates": 4, "kept": 3, "dropped": 1}
-    _, left_out = presets.fitted("paper", Snapshot(dataset).parts)
+    _, left_out = fitted("paper", Snapshot(dataset).parts)
     assert left_out == ["aesthetic", "similarity"]  # NIQE is not what the paper means, and there are no captions
-    assert presets.fitted("offline", Snapshot(dataset).parts)[1] == []
+    assert fitted("offline", Snapshot(dataset).parts)[1] == []
     clips = Snapshot(dataset).parts
     found = Finder(dataset, clips).find(Question("a young man with a bow tie"), 1)
     assert found.notes == []
@@ -193,7 +193,7 @@ def test_the_paper_profile_runs_on_small_checkpoints(
     head = torch.load(tmp_path / "head.pth", weights_only=True)
     vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
     assert row["aesthetic"] == pytest.approx((vectors @ head["weight"].numpy().T + 1)[:, 0], abs=5e-3)
-    assert presets.fitted("paper", Snapshot(dataset).parts)[1] == []
+    assert fitted("paper", Snapshot(dataset).parts)[1] == []
     captions = [row[column] for column in CAPTION_COLUMNS.values()]
     assert any(captions)
     assert (tiny["caption_spatial_error"], tiny["embedding_error"]) == ("too_small", "too_small")

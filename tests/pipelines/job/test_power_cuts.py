@@ -8,7 +8,7 @@ import pyarrow as pa
 import pytest
 
 import clipmill
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.join import join
 from pipelines.changes.removal.remove import remove_videos

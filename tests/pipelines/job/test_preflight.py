@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 from hypothesis import given
 from hypothesis import strategies as st
 
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import load, name_of
 from pipelines.commands.main import main

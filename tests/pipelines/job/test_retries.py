@@ -12,13 +12,13 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.dataset.storage import Storage
 from curation.errors import CannotDecode
 from curation.fetch import pace as pacing
 from curation.fetch._yt_dlp import FORMAT, Fetcher, reason_of
 from curation.fetch.archives import Archives
 from curation.fetch.local_file import fetched
 from curation.fetch.pace import Pace, Paused
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main

@@ -18,7 +18,6 @@ from click.testing import CliRunner, Result
 import pipelines.job.curate
 from curation.dataset import schema
 from curation.dataset.segment import parquet_bytes
-from curation.decisions.lacking import Measure
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import given_by
 from curation.stored_clip import StoredClipStage
@@ -32,6 +31,7 @@ from pipelines.job.output import locked
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import resolve
 from pipelines.store import small_sources
+from pipelines.store.missing_scores import Measure
 from tests.media import film, small_bikes
 from tests.pipelines.decisions import decide
 from tests.pipelines.job.in_process import InProcess, in_process

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from curation import machine
-from curation.dataset import owner
-from curation.dataset.owner import shares_locks
-from curation.dataset.storage import Storage
+from curation.storage import locks
+from curation.storage.locks import shares_locks
+from curation.storage.storage import Storage
 from pipelines.catalog.tables.locks import exclusive
 from pipelines.errors import Refused
 from pipelines.job.output import locked
@@ -24,7 +24,7 @@ from pipelines.job.output import locked
 HOLD = """
 import sys
 from pathlib import Path
-from curation.dataset.owner import file_locked
+from curation.storage.locks import file_locked
 with file_locked(Path(sys.argv[1]), wait=False):
     print("held", flush=True)
     sys.stdin.read()
@@ -93,23 +93,23 @@ def test_the_mount_says_whether_locks_are_shared(out: Path, monkeypatch, kind: s
 def test_a_mount_with_local_locks_gets_a_lease(out: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     mount(monkeypatch, out, "nfs", "rw,nolock")
     monkeypatch.setattr(fcntl, "flock", lambda file, how: None)
-    monkeypatch.setattr(owner, "RENEW_S", 0.05)
+    monkeypatch.setattr(locks, "RENEW_S", 0.05)
     with locked(Storage(out)), pytest.raises(Refused, match=r"process \d+ on .* is writing"), locked(Storage(out)):
         pass
     with exclusive(Storage(out)):
-        assert (out / "decisions" / owner.NAME).exists()
+        assert (out / "decisions" / locks.NAME).exists()
     assert list(out.rglob(".*")) == []
 
 
 def test_the_lease_of_another_container_with_this_hostname_is_not_taken(out: Path, monkeypatch) -> None:
     """Its process is not among those that this one sees."""
-    monkeypatch.setattr(owner, "RENEW_S", 0.05)
+    monkeypatch.setattr(locks, "RENEW_S", 0.05)
     readlink, exits = os.readlink, []
-    with owner.leased(Storage(out)):
+    with locks.leased(Storage(out)):
         monkeypatch.setattr(os, "readlink", lambda path: "pid:[1]" if str(path).endswith("ns/pid") else readlink(path))
-        monkeypatch.setattr(owner, "_born", lambda pid: None)
+        monkeypatch.setattr(locks, "_born", lambda pid: None)
         monkeypatch.setattr(os, "_exit", exits.append)  # of an owner that was replaced
-        with pytest.raises(owner.Held), owner.leased(Storage(out)):
+        with pytest.raises(locks.Held), locks.leased(Storage(out)):
             pass
     assert not exits
 
@@ -118,7 +118,7 @@ def test_a_full_disk_can_still_be_locked(out: Path, monkeypatch: pytest.MonkeyPa
     def full(*_: object, **__: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr("curation.dataset.owner.file_locked", full)
+    monkeypatch.setattr("curation.storage.locks.file_locked", full)
     with locked(Storage(out)), pytest.raises(Refused), locked(Storage(out)):
         pass
     assert "runs on other machines are not kept out" in caplog.text

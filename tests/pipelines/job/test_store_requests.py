@@ -8,17 +8,17 @@ import pyarrow as pa
 import pytest
 from s3fs import S3FileSystem
 
-from curation.dataset import segment_copies, store_cache
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
-from curation.dataset.storage import Storage
-from curation.dataset.store_cache import as_listed
+from curation.storage import segment_copies, store_cache
+from curation.storage.storage import Storage
+from curation.storage.store_cache import as_listed
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.transaction import transaction
 from pipelines.export.shards.write import export
-from pipelines.service._logs import LOG, log_so_far
+from pipelines.service.jobs.logs import LOG, log_so_far
 from pipelines.store.commit import Committer, compact
 from tests.object_store import counting
 from tests.pipelines.job.in_process import in_process
@@ -87,7 +87,7 @@ def test_in_a_block_each_folder_is_listed_once_and_each_file_fetched_once(storag
 @pytest.mark.parametrize("root", ["", "/a b+é"])
 @pytest.mark.parametrize("small_tree_files", [2, 300])
 def test_one_listing_of_a_tree_says_what_those_of_its_folders_say(s3_bucket, root, small_tree_files, monkeypatch):
-    monkeypatch.setattr("curation.dataset.storage._SMALL_TREE_FILES", small_tree_files)
+    monkeypatch.setattr("curation.storage.storage._SMALL_TREE_FILES", small_tree_files)
     storage = Storage(s3_bucket + root)
     for name in ("top", "clips/100% +é", "shards/default/train/a", "shards/default/b"):
         storage.write(name, name.encode())

@@ -112,7 +112,7 @@ def test_a_cluster_that_is_not_there_is_one_line(
 _EARLY = """
 import os, sys
 from pathlib import Path
-import pipelines.service.app, pipelines.service.jobs
+import pipelines.service.app, pipelines.service.jobs.manager
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
 
 jobs = RayJobs(sys.argv[2])  # what `clipmill serve` does while `clipmill cluster` starts

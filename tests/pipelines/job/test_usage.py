@@ -7,9 +7,9 @@ import pytest
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import again
-from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.statistics_page import read_statistics
-from pipelines.dashboard.view import read_view
+from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.view import read_view
+from pipelines.dashboard.statistics.statistics_page import read_statistics
 from pipelines.job.status.live import Progress, describe, read_live, told
 from pipelines.report.page import write_report
 from pipelines.report.usage import NodeUsage, StageUsage, Totals, Usage, add_usage, read_usage

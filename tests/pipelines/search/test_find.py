@@ -9,11 +9,11 @@ import pytest
 from click.testing import CliRunner
 from PIL import Image
 
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.rules import RulesError
+from curation.rules.rules import RulesError
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.commands.main import main
 from pipelines.search.find import Finder, Found, Question, read_picture, told
 from tests.pipelines.decisions import decide

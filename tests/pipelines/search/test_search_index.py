@@ -14,13 +14,13 @@ from click.testing import CliRunner
 import clipmill
 from curation.dataset.column_writer import write_batches
 from curation.dataset.segment import parquet_bytes, parquet_options
-from curation.dataset.storage import Storage
-from curation.decisions.clip_set import ClipSet
 from curation.scorers.concepts.calibration import unit
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows.corrected_rows import JOINED
 from pipelines.catalog.rows.journal import CROP, FOOTAGE, Edits
+from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.commands.main import main
 from pipelines.search import embedding_file, index, vectors
 from pipelines.search.embedding_file import EmbeddingFile

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 import clipmill
 from curation.dataset.schema import CLIPS
-from curation.decisions.columns import BUILT_IN, WITHOUT_COLUMN
+from curation.rules.columns import BUILT_IN, WITHOUT_COLUMN
 from tests.examples import examples
 from tests.synthetic import make_dataset
 

@@ -16,16 +16,16 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.decisions.choices import with_changes
-from curation.decisions.rules import Rule
+from curation.rules.choices import with_changes
+from curation.rules.rules import Rule
 from pipelines.ablation.draws import ablate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.rows.parts import ClipPart
 from pipelines.choices.writes import write_set
 from pipelines.commands.main import main
-from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.view import read_view, write_rules
+from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.view import read_view, write_rules
 from pipelines.search.find import Question
 from tests.pipelines.many_files import in_files
 from tests.synthetic import exchange_scores, make_dataset

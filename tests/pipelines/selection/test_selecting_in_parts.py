@@ -13,10 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import clipmill
-from curation.dataset.memory_cache import MemoryCache
-from curation.decisions.clip_set import ClipSet
-from curation.decisions.decide import judge, resolve
-from curation.decisions.rules import parse_rules
+from curation.rules.rules import parse_rules
+from curation.storage.memory_cache import MemoryCache
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.decisions.files import decision_parts, read_rows
@@ -25,9 +23,11 @@ from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows import part_cache
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.tables.tasks import showing
-from tests.curation.decisions.stored_scores import stored_scores
+from pipelines.catalog.verdicts.decide import judge, resolve
 from tests.pipelines.catalog.awkward import awkward_dataset
+from tests.pipelines.catalog.stored_scores import stored_scores
 from tests.pipelines.many_files import in_files, table_sizes
 
 FIXED = {"motion.coarse": {"min": 0.2}, "sharpness": {"max": 1}}
@@ -75,7 +75,7 @@ def test_each_page_is_that_of_a_stable_sort_with_missing_values_last(clips, monk
 @given(st.lists(st.booleans(), max_size=40), st.integers(0, 45), st.integers(0, 45))
 def test_a_set_gives_any_page_of_its_places_and_its_complement(members, start, stop):
     clips = ClipSet.of(np.array(members, bool))
-    with patch("curation.decisions.clip_set._BLOCK_BYTES", 1):
+    with patch("pipelines.catalog.scores.clip_set._BLOCK_BYTES", 1):
         assert clips.places(start, stop).tolist() == np.flatnonzero(members)[start:stop].tolist()
     assert (~clips).where.tolist() == [not each for each in members]
     assert len(~clips) == members.count(False)

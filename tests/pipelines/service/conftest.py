@@ -19,4 +19,6 @@ def trainer_in_process(monkeypatch: pytest.MonkeyPatch) -> None:
     """The trainer answers without a process of its own, which would load PyTorch for every question."""
     from model.commands.for_service import answer
 
-    monkeypatch.setattr("pipelines.service.runs._run_program", lambda asked: answer(json.loads(json.dumps(asked))))
+    monkeypatch.setattr(
+        "pipelines.service.training.runs._run_program", lambda asked: answer(json.loads(json.dumps(asked)))
+    )

@@ -16,7 +16,7 @@ import httpx
 import pytest
 from playwright.sync_api import Browser, Page
 
-from pipelines.service.tokens import TokenStore
+from pipelines.service.auth.tokens import TokenStore
 from tests.pipelines.dashboard.pages import WAIT_MS
 from tests.pipelines.service.service_rig import free_port
 from tests.pipelines.service.test_service_https import certify

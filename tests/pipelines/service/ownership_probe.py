@@ -16,8 +16,8 @@ from starlette.testclient import TestClient
 
 from curation.fetch.input_policy import InputPolicy
 from pipelines.service.app import create_app
-from pipelines.service.jobs import Jobs
-from pipelines.service.tokens import TokenStore
+from pipelines.service.auth.tokens import TokenStore
+from pipelines.service.jobs.manager import Jobs
 from tests.pipelines.export.long_clips import long_dataset
 from tests.pipelines.fake_ray import FakeRay
 from tests.stored.documented import routes_of

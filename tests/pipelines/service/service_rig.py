@@ -14,7 +14,7 @@ import psutil
 import yaml
 
 from pipelines.service.client import Client, ServiceError
-from pipelines.service.record import ENDED
+from pipelines.service.jobs.record import ENDED
 
 QUICK_TO_NOTICE = {
     "RAY_AUTH_MODE": "disabled",

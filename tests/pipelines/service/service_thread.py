@@ -8,8 +8,8 @@ from contextlib import contextmanager
 import uvicorn
 
 from pipelines.service.app import create_app
-from pipelines.service.jobs import Jobs
-from pipelines.service.tokens import TokenStore
+from pipelines.service.auth.tokens import TokenStore
+from pipelines.service.jobs.manager import Jobs
 from tests.pipelines.service.service_rig import free_port
 
 

@@ -7,12 +7,12 @@ from typing import Any
 from starlette.responses import PlainTextResponse
 from starlette.testclient import TestClient
 
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
 from curation.fetch.input_policy import InputPolicy
+from curation.storage.storage import Storage
 from pipelines.export.shards.write import export
 from pipelines.service.app import create_app
-from pipelines.service.jobs import Jobs
+from pipelines.service.jobs.manager import Jobs
 from tests.pipelines.decisions import decide
 from tests.pipelines.fake_ray import FakeRay
 from tests.synthetic import make_dataset

@@ -13,12 +13,12 @@ from playwright.sync_api import Browser, Page, expect
 from starlette.testclient import TestClient
 
 import clipmill
-from curation.dataset.storage import Storage
-from pipelines.dashboard.proxy import PublicUrl
+from curation.storage.storage import Storage
+from pipelines.dashboard.common.proxy import PublicUrl
 from pipelines.job.lowered_minimum import read_lowered
 from pipelines.service.app import create_app
-from pipelines.service.record import RUN_FILE, Record, now, read_record, write_record
-from pipelines.service.tokens import TokenStore
+from pipelines.service.auth.tokens import TokenStore
+from pipelines.service.jobs.record import RUN_FILE, Record, now, read_record, write_record
 from tests.pipelines.dashboard.pages import PAGES, RULES
 from tests.pipelines.decisions import decide
 from tests.pipelines.fake_ray import FakeRay

@@ -14,8 +14,8 @@ from model.world.corpus import LIST, write_corpus
 from model.world.judge import right_fractions, sample_subjects
 from model.world.scenes import SUBJECTS, UNSEEN
 from pipelines.commands.curate import resolve
+from pipelines.service.auth.tokens import TokenStore
 from pipelines.service.client import Client
-from pipelines.service.tokens import TokenStore
 from tests.pipelines.service.service_rig import Rig
 from tests.pipelines.service.test_service_runs_on_ray import step_of, wait_until
 

@@ -14,8 +14,8 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 from curation.fetch.input_policy import InputPolicy
 from pipelines.commands.main import main
 from pipelines.service.app import create_app
-from pipelines.service.jobs import Jobs
-from pipelines.service.tokens import TokenStore
+from pipelines.service.auth.tokens import TokenStore
+from pipelines.service.jobs.manager import Jobs
 from tests.pipelines.fake_ray import FakeRay
 
 pytestmark = pytest.mark.quick

@@ -19,10 +19,10 @@ from curation.fetch.input_policy import InputPolicy
 from pipelines.commands.main import main
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.status.live import SILENT_S, Progress, describe, read_live, told
+from pipelines.service.auth.tokens import TokenStore
 from pipelines.service.client import Client, ServiceError
-from pipelines.service.jobs import Jobs
-from pipelines.service.progress import progress_of
-from pipelines.service.tokens import TokenStore
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.jobs.progress import progress_of
 from pipelines.spec.changes import Scoring
 from tests.pipelines.decisions import decide
 from tests.pipelines.fake_ray import FakeRay

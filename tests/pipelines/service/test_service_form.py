@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from curation.fetch.input_policy import InputPolicy
-from pipelines.service.form import fields, folders, sections
+from pipelines.service.jobs.form import fields, folders, sections
 
 pytestmark = pytest.mark.quick
 

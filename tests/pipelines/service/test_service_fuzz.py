@@ -14,10 +14,10 @@ from hypothesis import HealthCheck, given
 from hypothesis.errors import Unsatisfiable
 
 from curation.fetch.input_policy import InputPolicy
-from pipelines.service import auth
 from pipelines.service.app import create_app
-from pipelines.service.jobs import Jobs
-from pipelines.service.tokens import TokenStore
+from pipelines.service.auth import gate
+from pipelines.service.auth.tokens import TokenStore
+from pipelines.service.jobs.manager import Jobs
 from tests.examples import examples
 from tests.pipelines.fake_ray import FakeRay
 
@@ -37,14 +37,14 @@ def interface(tmp_path_factory: pytest.TempPathFactory) -> Iterator[schemathesis
         jobs.submit({"input": {"uris": [str(folder)]}, "output": name, "scores": {"text": "off"}}, "local")
     tokens = TokenStore(folder / "tokens.json")
     headers = {"Authorization": f"Bearer {tokens.make('fuzz', 'admin')}"}
-    auth._FAILURES, kept = 10**9, auth._FAILURES  # wrong tokens are part of what is sent
+    gate._FAILURES, kept = 10**9, gate._FAILURES  # wrong tokens are part of what is sent
     app = create_app(jobs, tokens, dashboard=False)
     found = schemathesis.openapi.from_asgi("/api/openapi.json", app, headers=headers)
     found.config.update(headers=headers)
     rejection = found.config.checks.negative_data_rejection
     rejection.expected_statuses = [*rejection.expected_statuses, "413"]  # a body over the limit is not parsed
     yield found
-    auth._FAILURES = kept
+    gate._FAILURES = kept
 
 
 OPERATIONS = [

@@ -5,8 +5,8 @@ import logging
 import pytest
 
 from curation.dataset.parts import Part, Parts, write_parts
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.shards.named_versions import keep_version, release_version
 from pipelines.store.dependents import register

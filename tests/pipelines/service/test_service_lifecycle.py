@@ -13,8 +13,8 @@ from curation.fetch.input_policy import InputPolicy
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.lowered_minimum import read_lowered
 from pipelines.service.app import create_app
-from pipelines.service.jobs import Jobs
-from pipelines.service.record import read_record
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.jobs.record import read_record
 from pipelines.spec.changes import Scoring, resolve
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import LOCAL, Service, refused
@@ -125,7 +125,7 @@ def test_a_job_that_no_node_takes_waits_for_one(service: Service, monkeypatch: p
     found = service.http.get("/api/jobs/a").json()
     assert (found["state"], found["attempt"]) == ("queued", 1), "not again at once"
     assert "no node of the cluster took the job" in found["message"]
-    monkeypatch.setattr("pipelines.service._scheduler._PAUSE_S", 0.0)
+    monkeypatch.setattr("pipelines.service.jobs.scheduler._PAUSE_S", 0.0)
     service.jobs._scheduler.not_before.clear()
     for attempt in range(2, 9):
         service.jobs.tick()
@@ -189,7 +189,7 @@ def test_a_service_killed_while_it_deletes_or_submits_goes_on(
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr("pipelines.service._store.JobStore.delete", killed)
+        patch.setattr("pipelines.service.jobs.store.JobStore.delete", killed)
         with pytest.raises(KeyboardInterrupt):
             service.jobs.delete("a")
         patch.setattr(FakeRay, "submit", killed)
@@ -234,7 +234,7 @@ def test_a_dashboard_that_hangs_is_said_in_time(
     service: Service, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("RAY_AUTH_MODE", "disabled")
-    monkeypatch.setattr("pipelines.service.cluster.PATIENCE_S", 0.5)
+    monkeypatch.setattr("pipelines.service.jobs.cluster.PATIENCE_S", 0.5)
     monkeypatch.setattr("pipelines.job.cluster.ray_jobs._SILENT_S", 3.0)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"http://127.0.0.1:{silent.getsockname()[1]}"

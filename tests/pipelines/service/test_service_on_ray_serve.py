@@ -6,8 +6,8 @@ from pathlib import Path
 import httpx
 import pytest
 
+from pipelines.service.auth.tokens import TokenStore
 from pipelines.service.client import Client, ServiceError
-from pipelines.service.tokens import TokenStore
 from pipelines.spec import parse_spec
 from tests.media import film
 from tests.pipelines.service.service_rig import free_port, reached

@@ -13,11 +13,11 @@ from curation.fetch.input_policy import InputPolicy
 from pipelines.commands.curate import resolve, with_profile
 from pipelines.job.status.live import Progress, describe
 from pipelines.report.usage import NodeUsage, Usage
-from pipelines.service._admission import Needs
+from pipelines.service.auth.tokens import TokenStore
 from pipelines.service.client import Client
-from pipelines.service.form import fields
-from pipelines.service.jobs import Jobs
-from pipelines.service.tokens import TokenStore
+from pipelines.service.jobs.admission import Needs
+from pipelines.service.jobs.form import fields
+from pipelines.service.jobs.manager import Jobs
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.service_thread import serving
 from tests.pipelines.service.stepped_service import Service, held_job
@@ -100,7 +100,9 @@ def test_the_form_makes_the_job_of_submit_for_each_preset_and_profile(
 ) -> None:
     videos = tmp_path / "videos"
     videos.mkdir()
-    monkeypatch.setattr("pipelines.service.jobs.least_needs_of", lambda *_: Needs(1.0))  # no profile's weights are here
+    monkeypatch.setattr(
+        "pipelines.service.jobs.manager.least_needs_of", lambda *_: Needs(1.0)
+    )  # no profile's weights are here
     jobs = Jobs(str(tmp_path / "data"), FakeRay(), InputPolicy.of([str(videos)]))
     choices = {field.path: field.choices for field in fields()}
     pairs = [(preset, "") for preset in choices["decision.preset"]]

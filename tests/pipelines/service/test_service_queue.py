@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pipelines.service._scheduler import next_to_start, why_waiting
-from pipelines.service.record import Record
+from pipelines.service.jobs.record import Record
+from pipelines.service.jobs.scheduler import next_to_start, why_waiting
 
 
 def record(name: str, owner: str, at: int, cpus: float = 1.0, **more: object) -> Record:

@@ -10,13 +10,13 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
 from curation.fetch.input_policy import VARIABLE, InputPolicy
+from curation.storage.storage import Storage
 from pipelines.commands.main import main
 from pipelines.job.cluster.ray_jobs import Reservation
 from pipelines.service.client import Client
-from pipelines.service.runs import run_policy
+from pipelines.service.training.runs import run_policy
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import LOCAL, Service, exported_job, refused
 
@@ -337,7 +337,7 @@ def test_a_range_that_never_asks_for_its_workers_does_not_block_the_queue(servic
     now = time.monotonic()
     for waited_s, state in ((30, "queued"), (130, "starting")):
         clock = SimpleNamespace(monotonic=lambda later=now + waited_s: later)
-        monkeypatch.setattr("pipelines.service._scheduler.time", clock)
+        monkeypatch.setattr("pipelines.service.jobs.scheduler.time", clock)
         service.jobs.tick()
         assert service.state("cuts") == state
 

@@ -9,14 +9,14 @@ import pytest
 import yaml
 from PIL import Image
 
-from curation.dataset.storage import Storage
 from curation.fetch.input_policy import VARIABLE
 from curation.runs.files import step_folder
 from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder
+from curation.storage.storage import Storage
 from pipelines.job.cluster.ray_jobs import Reservation
-from pipelines.service import _samples
-from pipelines.service._scheduler import next_to_start
-from pipelines.service.record import RUN_FILE, Record, now, write_record
+from pipelines.service.jobs.record import RUN_FILE, Record, now, write_record
+from pipelines.service.jobs.scheduler import next_to_start
+from pipelines.service.training import samples
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import Service, refused
 
@@ -107,11 +107,11 @@ def test_a_bad_order_leaves_nothing(service: Service, order: dict, status: int, 
 def test_samples_are_limited_in_number_and_time(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
     first, *others = (submit(service).json()["id"] for _ in range(3))
     refused(submit(service), 429, "3 samples that are not finished")
-    monkeypatch.setattr(_samples, "MOST_S", -60.0)
+    monkeypatch.setattr(samples, "MOST_S", -60.0)
     for _ in range(3):
         service.jobs.tick()
     assert (listed(service)[-1]["state"], listed(service)[-1]["message"][:20]) == ("cancelled", "stopped at the limit")
-    monkeypatch.setattr(_samples, "MOST_KEPT", 3)
+    monkeypatch.setattr(samples, "MOST_KEPT", 3)
     newest = submit(service).json()["id"]
     assert {each["id"] for each in listed(service)} == {newest, *others}
     assert not (service.folder / "data" / first).exists()
@@ -129,7 +129,7 @@ def test_saved_steps_of_an_unfinished_stage_are_sampled(service: Service) -> Non
     assert submit(service, image=image).json()["steps"] == [20]
     both = submit(service, image=image, steps=[20, 10]).json()
     assert (both["steps"], both["prompt"]) == ([10, 20], "ohwx, a dog")
-    assert _samples.most_s(service.jobs.storage(both["id"])) == 2 * _samples.MOST_S
+    assert samples.most_s(service.jobs.storage(both["id"])) == 2 * samples.MOST_S
     service.jobs.storage(both["id"]).write("step-10.mp4", b"video")
     assert listed(service)[0]["files"] == ["step-10.mp4", IMAGE]
     assert service.http.get(f"/api/samples/{both['id']}/step-10.mp4").content == b"video"

@@ -7,12 +7,12 @@ import pytest
 import yaml
 from playwright.sync_api import Browser, expect
 
-from curation.dataset.storage import Storage
 from curation.runs.sample_files import IMAGE, START, step_video
+from curation.storage.storage import Storage
 from model.tasks.random_model import tiny_random_model
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.service.record import read_record, write_record
+from pipelines.service.jobs.record import read_record, write_record
 from tests.pipelines.dashboard.test_every_clip_plays import wait_until_it_plays
 from tests.pipelines.dashboard.written_runs import add_steps
 from tests.pipelines.fake_ray import FakeRay

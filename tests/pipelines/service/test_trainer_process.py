@@ -10,8 +10,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from pipelines.service import runs
-from pipelines.service._store import JobError
+from pipelines.service.jobs.store import JobError
+from pipelines.service.training import runs
 
 # Loading PyTorch for each case would take most of a minute.
 STAND_IN = """

@@ -18,8 +18,8 @@ from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.found import Found, Reading
 from pipelines.inputs.removed import Removed, add_removed
 from pipelines.inputs.uploads import delete_uploads
-from pipelines.service.jobs import Jobs
-from pipelines.service.uploads import Uploads
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.uploads.receiver import Uploads
 from pipelines.spec.sections import Input
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import Service, refused

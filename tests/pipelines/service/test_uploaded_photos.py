@@ -6,8 +6,8 @@ from typing import Any
 
 from PIL import Image
 
-from curation.dataset.storage import Storage
-from pipelines.service.record import RUN_FILE, Record, now, write_record
+from curation.storage.storage import Storage
+from pipelines.service.jobs.record import RUN_FILE, Record, now, write_record
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.stepped_service import Service, refused
 from tests.pipelines.service.test_uploads import RED, begin, check, put

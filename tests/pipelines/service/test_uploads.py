@@ -14,9 +14,9 @@ import clipmill
 from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy, from_environment
 from pipelines.api.whole_job import curate
 from pipelines.inputs.uploads import delete_uploads
-from pipelines.service._store import JobError
-from pipelines.service.jobs import Jobs
-from pipelines.service.uploads import Uploads, stored_sizes
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.jobs.store import JobError
+from pipelines.service.uploads.receiver import Uploads, stored_sizes
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.inputs.found_sources import find_sources
 from tests.pipelines.job.in_process import in_process

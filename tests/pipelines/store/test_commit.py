@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import Segment, parquet_bytes, write_segment
-from curation.dataset.storage import Storage
 from curation.scoring.finished_clip import FinishedClip
 from curation.source import failed_row
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.store import commit, small_sources

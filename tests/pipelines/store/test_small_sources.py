@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from curation.dataset.segment import Segment, write_segment
-from curation.dataset.storage import Storage
 from curation.scoring.finished_clip import FinishedClip
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.store import small_sources

@@ -3,7 +3,7 @@ import fcntl
 import pytest
 
 from curation import machine
-from curation.dataset import owner as lease
+from curation.storage import locks as lease
 
 
 @pytest.fixture

@@ -11,11 +11,11 @@ from itertools import count
 
 import pytest
 
-from curation.dataset import _fence
-from curation.dataset import owner as lease
-from curation.dataset.attempts import PREFIX, SPARES
-from curation.dataset.owner import owned
-from curation.dataset.store_cache import afresh
+from curation.storage import fence
+from curation.storage import locks as lease
+from curation.storage.attempts import PREFIX, SPARES
+from curation.storage.locks import owned
+from curation.storage.store_cache import afresh
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.outputs import revoke_outputs
 from pipelines.catalog.tables.locks import TABLES_LOCK
@@ -36,7 +36,7 @@ def _is_content(path):
 
 
 def take_over(storage, write=lambda storage: None):
-    with _fence.using([]), afresh(), owned(storage, TABLES_LOCK):
+    with fence.using([]), afresh(), owned(storage, TABLES_LOCK):
         with owned(storage, ".decisions.lock", folder="decisions"):
             pass
         revoke_outputs(storage)
@@ -74,7 +74,7 @@ def is_replaced(storage, work, number, successor=lambda storage: None, *, only_c
             return call(*arguments, **options)
         with thread:
             paths = _changed_paths(name, arguments, options)
-            if state == "replaced" and name in ("replace", "pipe_file") and paths[-1].endswith(f"/{_fence.OPEN}"):
+            if state == "replaced" and name in ("replace", "pipe_file") and paths[-1].endswith(f"/{fence.OPEN}"):
                 raise OSError("the successor has the lock")
             if state == "running" and is_counted(name, arguments, options) and next(calls) == number:
                 state = "frozen"

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import clipmill
 from curation.dataset.shard_listing import entries
-from curation.dataset.storage import Storage
 from curation.dataset.versions import Hold, Versions
+from curation.storage.storage import Storage
 from tests.pipelines.job.in_process import in_process
 from tests.references import ROOT
 from tests.stored.answers import of_dataset, of_shards, run

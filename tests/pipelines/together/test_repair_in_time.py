@@ -17,20 +17,20 @@ from click.testing import CliRunner
 import clipmill
 from curation.clips.clean_range import CleanRange, clean_range, range_columns
 from curation.clips.correction import correction_of
-from curation.decisions.rules import parse_rules
-from curation.decisions.stale import stale_scores
+from curation.rules.rules import parse_rules
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.runner import clip_input
 from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.tables.media import clip_thumbnail
+from pipelines.catalog.verdicts.stale import stale_scores
 from pipelines.catalog.words.formatting import clock, repair_words
 from pipelines.commands.main import main
-from pipelines.dashboard._balance_page import read_balance
-from pipelines.dashboard._browser import Browser
-from pipelines.dashboard.datasets import OpenDataset
-from pipelines.dashboard.view import read_view
+from pipelines.dashboard.browse.browser import Browser
+from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.view import read_view
+from pipelines.dashboard.decide.balance_page import read_balance
 from pipelines.selection.listing import Query
 from pipelines.trainers.drop import drop_piece
 from pipelines.trainers.run import Order, preview

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.dataset.storage import Storage
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.unfinished import JOB, MERGE

@@ -14,11 +14,11 @@ from itertools import count
 
 import pytest
 
-from curation.dataset import _fence
-from curation.dataset import owner as lease
-from curation.dataset.attempts import SPARES, TASKS, Revoked, Run, writing_as
-from curation.dataset.owner import owned
-from curation.dataset.storage import Storage
+from curation.storage import fence
+from curation.storage import locks as lease
+from curation.storage.attempts import SPARES, TASKS, Revoked, Run, writing_as
+from curation.storage.locks import owned
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.catalog.tables.locks import exclusive, tables_locked
 from pipelines.errors import JobFailed
@@ -52,7 +52,7 @@ def write_the_same_names(storage):
 def as_worker(storage):
     with tables_locked(storage):
         attempt = Run([], TASKS).attempt()
-        with suppress(Revoked), writing_as(attempt), _fence.using(_fence.held):
+        with suppress(Revoked), writing_as(attempt), fence.using(fence.held):
             yield
 
 
@@ -61,7 +61,7 @@ def as_rank(storage):
     from model.training.launch.ranks import process_group
     from model.training.output_lock import own_output
 
-    with process_group(threads=0, cpu=True), own_output(storage.root, None, ""), _fence.using(_fence.held):
+    with process_group(threads=0, cpu=True), own_output(storage.root, None, ""), fence.using(fence.held):
         yield
 
 
@@ -166,7 +166,7 @@ def test_a_late_renewal_of_an_earlier_version_does_not_end_its_successor(contest
 def test_the_successor_on_the_tables_also_revokes_the_claim_on_the_choices(contested_root):
     storage = Storage(contested_root)
     with tables_locked(storage), owned(storage, ".decisions.lock", folder="decisions"):
-        with pytest.raises(Revoked), storage.new_file("clips/late"), _fence.using([]), tables_locked(storage):
+        with pytest.raises(Revoked), storage.new_file("clips/late"), fence.using([]), tables_locked(storage):
             assert not storage.names("decisions")
         assert not storage.list("clips")
 

@@ -17,9 +17,9 @@ import safetensors.torch
 from PIL import Image
 
 import clipmill
-from curation.dataset.storage import Storage
 from curation.runs.files import caption_files_of
 from curation.runs.sample_files import SampleOrder
+from curation.storage.storage import Storage
 from model.data.shards import find_shards, member_of, open_shard
 from model.training.run import run
 from model.training.stage import StageTrainer

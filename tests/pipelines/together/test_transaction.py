@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.dataset.storage import Storage
 from curation.source import failed_row
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.catalog import transaction as transactions
 from pipelines.catalog.dataset import COMPACTION

@@ -19,7 +19,7 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.commands.main import main
 from pipelines.spec.changes import job_models
 from pipelines.trainers import lengths
-from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.run import Order, export_for, preview
 from pipelines.trainers.target import Bucket
 from tests.chat_server import MODEL, ChatServer, said, serving

@@ -18,7 +18,7 @@ from pipelines.catalog.queries.cache import open_catalog
 from pipelines.choices import corrections
 from pipelines.trainers import sizes
 from pipelines.trainers._shared_sizes import Shape, Sizing
-from pipelines.trainers.all import TRAINERS
+from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.run import Order, export_for, preview
 from tests.pipelines.decisions import decide
 from tests.sweeps import with_long

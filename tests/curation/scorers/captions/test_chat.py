@@ -10,7 +10,6 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.decisions.lacking import measures_of_tasks
 from curation.errors import CannotScore
 from curation.scorers.captions import _attempts, chat_api
 from curation.scorers.captions.prompts import PROMPT_OF, presets, prompt
@@ -19,6 +18,7 @@ from curation.weights.registry import load
 from pipelines.errors import Refused
 from pipelines.job.preflight import check_weights
 from pipelines.spec import SpecError, parse_spec
+from pipelines.store.missing_scores import measures_of_tasks
 from tests.chat_server import KEY, MODEL, ChatServer, Reply, said, serving
 from tests.curation.clip_bytes import mp4
 from tests.curation.scorers.loaded_models import Scorers

@@ -1,1 +1,0 @@
-"""Rules over scores, and which clips they keep."""

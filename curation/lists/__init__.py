@@ -1,0 +1,1 @@
+"""The files that people write to name videos: CSV, workbooks, and the times and numbers in their cells."""

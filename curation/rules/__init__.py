@@ -1,0 +1,1 @@
+"""Rules, presets and gates: the verdict on one clip."""

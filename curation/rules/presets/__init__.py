@@ -1,0 +1,60 @@
+"""Ready-made rules."""
+
+from dataclasses import replace
+from importlib.resources import files
+from typing import Any
+
+from curation.data_files import read_yaml
+from curation.dataset.schema import BY_HAND
+from curation.rules.rules import Rule, Rules, RulesError
+from curation.rules.sampling_rules import BALANCE, SPLIT
+
+LATER_STAGES = ("paper", "finetune")
+"""The presets of stages II and III. They add to the job's own decision, on which stage I trains."""
+
+
+def names() -> list[str]:
+    """The presets, sorted."""
+    return sorted(
+        entry.name.removesuffix(".yaml") for entry in files(__name__).iterdir() if entry.name.endswith(".yaml")
+    )
+
+
+def read(name: str) -> dict[str, Any]:
+    """A preset as YAML data. Raises RulesError naming the presets there are."""
+    if name not in names():
+        raise RulesError(f"no preset is called {name!r}; there are: {', '.join(names())}")
+    data: dict[str, Any] = read_yaml((files(__name__) / f"{name}.yaml").read_bytes())
+    return data
+
+
+def versions(name: str) -> list[dict[str, Any]]:
+    """The preset as each release had it, oldest first, and at last as it is now. Raises RulesError."""
+    parent = __name__.rpartition(".")[0]
+    released = read_yaml((files(parent) / "released_presets.yaml").read_bytes())
+    return [*released.get(name, {}).values(), read(name)]
+
+
+def on_top_of(earlier: Rules, later: Rules) -> Rules:
+    """Both sets of rules. Manual choices, balancing and the split belong to one decision, and are not taken over."""
+    rules = {rule.score: rule for rule in earlier.rules if rule.score not in (BY_HAND.name, BALANCE, SPLIT)}
+    for rule in later.rules:
+        rules[rule.score] = _stricter(rules.get(rule.score, rule), rule)
+    return Rules(tuple(rules.values()), earlier.crop or later.crop)
+
+
+def _stricter(first: Rule, second: Rule) -> Rule:
+    """One rule with the bounds of two rules on a number."""
+
+    def both(key: str) -> list[Any]:
+        return [value for rule in (first, second) if (value := getattr(rule, key)) is not None]
+
+    return replace(
+        first,
+        min=max(both("min"), default=None),
+        max=min(both("max"), default=None),
+        drop_lowest=max(both("drop_lowest"), default=None),
+        drop_highest=max(both("drop_highest"), default=None),
+        frames=min(both("frames"), key=("any", "mean", "all").index),
+        on_error="drop" if "drop" in both("on_error") else "keep",
+    )

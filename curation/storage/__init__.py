@@ -1,0 +1,1 @@
+"""Disks and object stores: atomic files, locks, leases and caches."""

@@ -1,0 +1,1 @@
+"""Rules become thresholds, and thresholds become a verdict on each clip."""

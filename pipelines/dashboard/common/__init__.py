@@ -1,0 +1,1 @@
+"""What several pages share: the open datasets, the frame of a page, media files and long work."""

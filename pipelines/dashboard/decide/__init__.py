@@ -1,0 +1,1 @@
+"""The pages on which thresholds are chosen: Decide, Balance and Compare."""

@@ -1,0 +1,1 @@
+"""The pages that follow a job: Live and Errors."""

@@ -1,0 +1,450 @@
+"""The service's jobs. Each is a dataset directory below one root; Ray runs it; a thread keeps all of them going.
+
+A training run is such a job too: its directory is the run's output, and Ray runs `clipmill train --ray` for it.
+
+This module has what changes a job, and `_job_list` what is known of one. A job whose driver died (a kill, a lost node,
+a lost cluster) is started again; one that ended by itself is not.
+"""
+
+import logging
+import secrets
+import threading
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from typing import Any
+
+from curation.fetch.input_policy import InputPolicy
+from curation.fetch.store_urls import distinct
+from curation.runs.sample_files import IMAGE
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import read_decision
+from pipelines.errors import Refused
+from pipelines.inputs.folder import has_films_name
+from pipelines.inputs.sources import is_there
+from pipelines.inputs.upload_captions import FOLDER as UPLOADS
+from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
+from pipelines.job.output import open_output
+from pipelines.service.jobs.admission import Needs, check_inputs, check_models, check_scorers, job_name, least_needs_of
+from pipelines.service.jobs.holders import check_confirmed, check_may_replace_model
+from pipelines.service.jobs.job_list import Job, JobList
+from pipelines.service.jobs.record import (
+    ENDED,
+    RUN_FILE,
+    UPLOAD_LIMIT,
+    Record,
+    now,
+)
+from pipelines.service.jobs.scheduler import Scheduler
+from pipelines.service.jobs.store import JobError, JobStore
+from pipelines.service.training import samples as _samples
+from pipelines.service.training.runs import (
+    CheckedRun,
+    RunOrder,
+    check_not_shorter_than_saved,
+    check_run,
+    read_run_file,
+    replaces_a_model,
+    resumed_order,
+)
+from pipelines.spec import Spec, SpecError, parse_spec
+from pipelines.spec.changes import Scoring, named_scorers, resolve
+from pipelines.spec.presets import with_own_preset
+
+_TICK_S = 1.0
+
+log = logging.getLogger("clipmill.service")
+
+
+class Jobs(JobList):
+    """All jobs of a service. Every method may be called from any thread."""
+
+    def __init__(
+        self,
+        root: str,
+        ray: RayJobs,
+        policy: InputPolicy,
+        *,
+        limit: int = 2,
+        installed: bool = False,
+        scorers: Collection[str] = (),
+        upload_limit: int = UPLOAD_LIMIT,
+    ) -> None:
+        """Read the jobs that are there; `keep_going` starts working on them.
+
+        Args:
+            root: folder or URL below which every job has its dataset directory.
+            limit: how many jobs may run at once.
+            installed: the cluster has clipmill; do not send this checkout's code with each job.
+            scorers: the `module:name` that jobs may name, besides those that installed packages offer.
+            upload_limit: the bytes that may be uploaded to all jobs of one owner.
+        """
+        store = JobStore(root)
+        super().__init__(store, Scheduler(store, ray, policy, limit, installed, scorers), ray)
+        self.policy, self._scorers, self.upload_limit = policy, scorers, upload_limit
+        self._wake, self._over = threading.Event(), threading.Event()
+
+    def check_takes_uploads(self, job: str) -> Record:
+        """Raises JobError: 404 no such job, 409 a run or a job that may be reading its inputs, 403 uploads are off."""
+        self._check_uploads_are_on()
+        self.check_has_dataset(job)
+        found = self.get(job)
+        if found.state not in (*ENDED, "uploading"):
+            raise JobError(409, f"{job} has not ended ({found.state}); add videos once it has")
+        return found.record
+
+    def _check_uploads_are_on(self) -> None:
+        if not self.upload_limit:
+            raise JobError(403, "this service takes no uploads; its operator can set --upload-limit")
+
+    def submit(self, data: Any, owner: str, upload: bool = False) -> Job:
+        """Take a job in: its spec is checked, its folder made, and its turn will come.
+
+        Args:
+            upload: it waits for uploads until `add` queues it, and needs no other input.
+
+        Raises:
+            JobError: 422 a spec that cannot be run, 403 an input that may not be read, 409 an output that is taken,
+                503 a cluster that is down.
+        """
+        if upload:
+            self._check_uploads_are_on()
+            data = _with_an_input(data)
+        try:
+            spec = parse_spec(data, "spec")
+            name = job_name(spec.output, self.root)
+            spec = with_own_preset(spec.model_copy(update={"output": self.root.url(name)}))  # it reads the output
+        except SpecError as error:
+            raise JobError(422, str(error), error.faults) from None
+        self._check_free(name)
+        check_models(spec, self.policy)
+        check_scorers(spec.scorers, self._scorers)
+        if upload:
+            named = [uri for uri in spec.input.uris if uri != UPLOADS]
+            if named:
+                check_inputs(spec.with_input(uris=named), self.policy)
+            spec = spec.with_input(uris=[*named, self.storage(name).url(UPLOADS)])
+        else:
+            check_inputs(spec, self.policy)
+        needs = least_needs_of(spec, self._ray)
+        with self._store.lock:
+            self._check_free(name)
+            try:
+                open_output(spec)
+                record = Record(name, owner, now(), needs.cpus, gpus=needs.gpus, epoch=secrets.token_hex(4))
+                if upload:
+                    record = record.but(wanted="upload")
+                self._store.write(record)
+            except Refused as error:
+                raise JobError(409, str(error)) from None
+            except OSError as error:
+                raise JobError(507, f"{name}: cannot write there ({error.strerror or error})") from None
+            log.info("job %s submitted by %s", name, owner)
+            self._wake.set()
+            return self._job(record)
+
+    def check_run(self, order: RunOrder) -> CheckedRun:
+        """Check a new training run against the policy, its data and the cluster. Raises JobError as `submit`."""
+        name, data = read_run_file(order, self.root)
+        self._check_empty(name)
+        return check_run(order, name, data, self.root, self.policy, self._ray)
+
+    def submit_run(self, order: RunOrder, owner: str) -> Job:
+        """Take a training run in. Raises JobError as `submit`."""
+        run = self.check_run(order)
+        record = run.applied_to(Record(run.name, owner, now(), run.cpus, epoch=secrets.token_hex(4), action="train"))
+        with self._store.lock:
+            self._check_empty(run.name)
+            try:
+                self._store.write(record)  # first, so that a kill leaves nothing that the service cannot delete
+                self.storage(run.name).write(RUN_FILE, run.text.encode())
+            except OSError as error:
+                raise JobError(507, f"{run.name}: cannot write there ({error.strerror or error})") from None
+            log.info("run %s submitted by %s", run.name, owner)
+            self._wake.set()
+            return self._job(record)
+
+    def submit_sample(
+        self, run: str, owner: str, stage: int, prompt: str | None, image: bytes | None, seed: int,
+        steps: Sequence[int] = (),
+    ) -> Job:  # fmt: skip
+        """Queue videos of a stage's saved steps, on a worker like one of the run's. The oldest samples are deleted.
+
+        Args:
+            steps: by default the stage's result, or else its newest saved step.
+
+        Raises:
+            JobError: 404 no such run, 409 no such stage or step, 422 another input than it takes, 429 too many.
+        """
+        order = _samples.checked_order(self.get_run(run).output, stage, prompt, image, seed, steps)
+        with self._store.lock:
+            trained = self.get_run(run).record
+            _samples.check_owners_limit(self._store.records.values(), owner)
+            workers = int(str(trained.workers).partition(":")[0])
+            record = Record(
+                f"sample-{secrets.token_hex(6)}", owner, now(), trained.cpus / workers, gpus=trained.gpus / workers,
+                kind="sample", action="sample", reads=[run], wanted="delete",
+            )  # fmt: skip
+            try:
+                self._store.write(record)  # a service that is killed before the order is whole deletes it
+                if image is not None:
+                    self.storage(record.id).write(IMAGE, image)
+                order.write(self.storage(record.id))
+                self._store.write(record.but(wanted="run"))
+            except OSError as error:
+                self._store.records.pop(record.id, None)
+                raise JobError(507, f"{record.id}: cannot write there ({error.strerror or error})") from None
+            for old in self.samples(run)[_samples.MOST_KEPT :]:
+                if old.state in ENDED:
+                    self._store.delete(old.record.id)
+            self._wake.set()
+            return self.get(record.id)
+
+    def pause(self, by: str) -> None:
+        """Start nothing until `unpause`, also after a restart of the service. What runs is not disturbed."""
+        with self._store.lock:
+            self._store.pause(by)
+        log.info("queue paused by %s", by)
+
+    def unpause(self, by: str) -> None:
+        """Let the queue move again."""
+        with self._store.lock:
+            self._store.pause(None)
+        log.info("queue resumed by %s", by)
+        self._wake.set()
+
+    def cancel(self, job: str, by: str = "") -> Job:
+        """Stop a job, or take it out of the queue. What it has finished is kept. Raises JobError.
+
+        Args:
+            by: who asks, for the log and a run's message.
+        """
+        with self._store.lock:
+            now_ = self.get(job)
+            if now_.state in ENDED:
+                raise JobError(409, f"{job} has ended already ({now_.state})")
+            says_who = by and now_.record.kind == "run"  # scripts compare a job's status with "cancelled"
+            record = now_.record.but(wanted="stop", message=f"stopped by {by}" if says_who else None)
+            if not record.launched:
+                record = record.but(ended="cancelled", finished=now())
+            self._store.write(record)
+            log.info("job %s stopped by %s", job, by or "a program")
+            self._wake.set()
+            return self._job(record)
+
+    def resume(
+        self, job: str, retry_failed: bool = False, changes: Sequence[str] = (), despite: Collection[str] = ()
+    ) -> Job:
+        """Put a job that has ended into the queue again; it goes on from where it is.
+
+        Args:
+            changes: to its resources, each as `resources.KEY=VALUE`. They are stored in its spec. For a run, they are
+                to its run file, or to its `workers`.
+            despite: the ids of the runs that read a model which the changes replace.
+
+        Raises:
+            JobError: 409 a job that has not ended or whose model is read, and for the changes as `submit`.
+        """
+        record = self._check_ended(job, "resume")
+        if record.kind == "run":
+            return self._resume_run(record, changes, despite)
+        self.check_has_dataset(job)
+        scoring = () if retry_failed else record.changes or ()
+        changed, needs = self._with_resources(job, changes, scoring) if changes else (None, Needs(record.cpus))
+        with self._store.lock:
+            record = self._check_ended(job, "resume").but(retry_failed=retry_failed)
+            if retry_failed:  # it curates again, even if it added scores last
+                record = record.but(changes=None, decision=None)
+            if changed is not None:
+                try:
+                    open_output(changed)
+                except Refused as error:
+                    raise JobError(409, str(error)) from None
+                record = record.but(cpus=needs.cpus, gpus=needs.gpus)
+                if record.changes is not None:  # else those of its scoring would win over the stored ones
+                    record = record.but(changes=[*record.changes, *changes])
+            self._store.write(record.queued_again("resume"))
+            self._wake.set()
+            return self.get(job)
+
+    def _resume_run(self, record: Record, changes: Sequence[str], despite: Collection[str]) -> Job:
+        changed = None
+        if changes:
+            order = resumed_order(record, self._store.run_file(record.id), changes)
+            changed = check_run(order, *read_run_file(order, self.root), self.root, self.policy, self._ray)
+            check_not_shorter_than_saved(self.root.url(record.id), changed.text)
+        with self._store.lock:
+            record = self._check_ended(record.id, "resume")
+            if changed is not None:
+                if replaces_a_model(self.storage(record.id), self._store.run_file(record.id), changed.text):
+                    check_may_replace_model(record.id, self.holders(record.id), despite)
+                self.storage(record.id).write(RUN_FILE, changed.text.encode())
+                record = changed.applied_to(record)
+            self._store.write(record.queued_again("resume"))
+            self._wake.set()
+            return self.get(record.id)
+
+    def _with_resources(self, job: str, changes: Sequence[str], scoring: Sequence[str]) -> tuple[Spec, Needs]:
+        """The job's spec with these changes, and its least needs together with those of an unfinished scoring."""
+        for change in changes:
+            if not change.startswith("resources."):
+                raise JobError(422, f"--set {change}: only keys of resources can change when a job is resumed")
+        try:
+            stored = resolve(self.root.url(job), tuple(changes))
+            running = resolve(self.root.url(job), (*scoring, *changes))
+        except SpecError as error:
+            raise JobError(422, str(error), error.faults) from None
+        return stored, least_needs_of(running, self._ray)
+
+    def score(self, job: str, scoring: Scoring) -> Job:
+        """Put an ended job into the queue again, to add scores to the clips of its dataset.
+
+        Raises:
+            JobError: 409 a job that has not ended, 422 changes that cannot be made or a decision that is not there,
+                403 a server that may not be asked, 503 a cluster that is down.
+        """
+        self.check_has_dataset(job)
+        self._check_ended(job, "score")
+        try:
+            spec = resolve(self.root.url(job), scoring.changes)
+            if scoring.decision is not None:
+                read_decision(Dataset(self.storage(job).root), scoring.decision)
+        except (SpecError, DatasetError) as error:
+            raise JobError(422, str(error), getattr(error, "faults", None)) from None
+        check_models(spec, self.policy)
+        check_scorers(named_scorers(scoring.changes), self._scorers)
+        needs = least_needs_of(spec, self._ray)
+        with self._store.lock:
+            record = self._check_ended(job, "score").but(changes=list(scoring.changes), decision=scoring.decision)
+            record = record.but(only=scoring.only)
+            self._store.write(record.but(cpus=needs.cpus, gpus=needs.gpus).queued_again("score"))
+            self._wake.set()
+            return self.get(job)
+
+    def add(self, job: str, uris: Sequence[str], uploads: bool = False) -> Job:
+        """Put an ended job into the queue again, with these inputs after those that it has.
+
+        Args:
+            uploads: its uploads are an input too. A job that waits for them is queued for the first time.
+
+        Raises:
+            JobError: 409 a job that has not ended or has no uploads, and for the inputs as `submit`.
+        """
+        if not uris and not uploads:
+            raise JobError(422, "uris: name at least 1 input, or upload videos")
+        with self._store.lock:
+            record = self.get(job).record
+            if record.wanted == "upload":
+                record = record.but(wanted="run", submitted=now())
+            else:
+                record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
+                record = record.queued_again("add")
+            spec = self.spec(job)
+            if uris:
+                check_inputs(spec.with_input(uris=list(uris)), self.policy)
+            if uploads:
+                if not any(map(has_films_name, self.storage(job).fs.find(self.storage(job).path(UPLOADS)))):
+                    raise JobError(409, f"nothing has been uploaded to {job} yet that is a video")
+                uris = [*uris, self.storage(job).url(UPLOADS)]
+            every = distinct([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
+            try:
+                open_output(spec.with_input(uris=list(every.values())), add=True)
+            except Refused as error:
+                raise JobError(409, str(error)) from None
+            self._store.write(record)
+            self._wake.set()
+            return self.get(job)
+
+    def lower_minimum(self, job: str, min_s: float) -> Job:
+        """Put an ended job into the queue again, to make clips of its shots from this length on. Raises JobError."""
+        with self._store.lock:
+            record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
+            spec = self.spec(job)
+            try:
+                open_output(spec.model_copy(update={"clips": spec.clips.model_copy(update={"min": min_s})}), add=True)
+            except Refused as error:
+                raise JobError(409, str(error)) from None
+            self._store.write(record.queued_again("resume"))
+            self._wake.set()
+            return self.get(job)
+
+    def _check_ended(self, job: str, what: str) -> Record:
+        found = self.get(job)
+        if found.state not in ENDED:
+            raise JobError(409, f"{job} has not ended ({found.state}); there is nothing to {what}")
+        return found.record
+
+    def delete(self, job: str, despite: Collection[str] = (), by: str = "the operator") -> None:
+        """Delete an ended job and its dataset.
+
+        Args:
+            despite: the ids of its `holders`, all of which the user must have confirmed.
+            by: who asks, for the log.
+
+        Raises:
+            JobError: 409 a job that has not ended, or that has another holder.
+        """
+        with self._store.lock:
+            now_ = self.get(job)
+            if now_.state not in ENDED:
+                raise JobError(409, f"{job} has not ended ({now_.state}); cancel it first")
+            holders = self.holders(job)
+            check_confirmed(job, holders, despite)
+            samples = self.samples(job)
+            if any(each.state not in ENDED for each in samples):
+                raise JobError(409, f"a sample of {job} has not ended; wait for it, or cancel it on the run's page")
+            for sample in samples:
+                self._store.delete(sample.record.id)
+            self._store.write(now_.record.but(wanted="delete"))
+            # From here on, even a service that is killed finishes the deletion.
+            although = "".join(f"; {holder.about}" for holder in holders)
+            log.info("job %s of %s deleted by %s, with %s%s", job, now_.record.owner, by, now_.output, although)
+            self._store.delete(job)
+            self._scheduler.not_before.pop(job, None)
+        with suppress(RayUnreachable, UnknownRayJob):
+            self._ray.forget(now_.record.ray_id)
+
+    def keep_going(self) -> Callable[[], None]:
+        """Start the thread. Returns what ends it; the jobs go on without it."""
+
+        def work() -> None:
+            while not self._over.is_set():
+                try:
+                    self.tick()
+                except Exception:  # a fault here must not end the service; it is tried again
+                    log.exception("keeping the jobs going")
+                self._wake.wait(_TICK_S)
+                self._wake.clear()
+
+        thread = threading.Thread(target=work, name="clipmill-jobs", daemon=True)
+        thread.start()
+
+        def end() -> None:
+            self._over.set()
+            self._wake.set()
+            thread.join(10.0)
+
+        return end
+
+    def tick(self) -> None:
+        """Ask Ray once, take note of what has ended, and start what may start."""
+        self._scheduler.tick()
+
+    def _check_free(self, name: str) -> None:
+        with self._store.lock:
+            if taken := self._store.records.get(name):
+                said = f"{name} is taken by a {taken.kind} of {taken.owner}; choose another"
+                raise JobError(409, f"output {said}", {"output": said})
+
+    def _check_empty(self, name: str) -> None:
+        """A run would resume from what is there, and a checkpoint has a pickle."""
+        self._check_free(name)
+        if self.root.exists(name) and (name not in self.root.folders("") or self.storage(name).names("")):
+            said = f"{name} is there already, and is not empty; choose another"
+            raise JobError(409, f"output {said}", {"output": said})
+
+
+def _with_an_input(data: Any) -> Any:
+    """A spec needs an input, and the place of its uploads is known only once its output has been checked."""
+    if not isinstance(data, dict) or not isinstance(given := data.get("input", {}), dict):
+        return data
+    return data | {"input": given | {"uris": given.get("uris") or [UPLOADS]}}

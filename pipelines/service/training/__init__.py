@@ -1,0 +1,1 @@
+"""Training runs and their samples: checks, routes and the page Train."""

@@ -1,0 +1,188 @@
+"""The routes that only training runs have. Once a run is queued, those of jobs serve it."""
+
+from dataclasses import replace
+from typing import Annotated, Any, Literal
+
+from fastapi import APIRouter, Query, Response
+from pydantic import BaseModel, ConfigDict, Field
+
+from pipelines.service.auth.gate import BODY_BYTES
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.jobs.record import JOB_ID
+from pipelines.service.jobs.routes import JobId, JobOut, Submitter, fault_responses, needs
+from pipelines.service.jobs.store import JobError
+from pipelines.service.training.runs import RunOrder, ask_trainer, run_policy
+from pipelines.service.training.train_page import check_lora, check_start
+from pipelines.service.uploads import photos as _photos
+
+
+class RunIn(BaseModel):
+    """A training run."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    run_file: str = Field(description="Its text, in YAML or JSON.", max_length=BODY_BYTES)
+    name: str | None = Field(None, description="Of the run and its folder; null: the run file's `output`.")
+    workers: int | str = Field(1, description="A number, or LEAST:MOST for as many as the cluster has room for.")
+    gpus: bool | None = Field(None, description="One for each worker; null: if the cluster has any.")
+    changes: list[Annotated[str, Field(max_length=10_000)]] = Field(
+        [], description="To the run file, each as KEY=VALUE: stages.0.steps=500.", max_length=100
+    )
+    folder: str | None = Field(None, description="Where relative paths are looked for before the service's folder.")
+
+    def order(self) -> RunOrder:
+        return RunOrder(self.run_file, self.name, str(self.workers), self.gpus, self.changes, self.folder)
+
+
+class ShapeOut(BaseModel):
+    """The clips of a batch."""
+
+    frames: int
+    width: int
+    height: int
+
+
+class StagePlan(BaseModel):
+    """What a stage would train on."""
+
+    name: str
+    clips: int
+    left_out: dict[str, int] = Field(description="Clips that do not suit it, by reason.")
+    held_out: int = Field(description="Held-out clips that suit it.")
+    shapes: list[ShapeOut]
+    steps: int
+    global_batch: int
+    learning_rate: float
+    lacks_captions: bool = Field(description="It also trains on clips without a caption.")
+    memory_bytes: int | None = Field(description="Of a worker's tensors; null unless it starts from a whole model.")
+    host_bytes: int | None = Field(
+        default=None, description="Of a worker's processes, on its host. Both are estimated."
+    )
+    disk_bytes: int | None = Field(default=None, description="The most that it writes, estimated.")
+    warnings: list[str]
+
+
+class RunCheck(BaseModel):
+    """A run that could be queued."""
+
+    name: str
+    cpus: float = Field(description="That it needs at least.")
+    gpus: float
+    notes: list[str] = Field(description="The clips of each stage, and warnings.")
+    stages: list[StagePlan] = []
+
+
+Task = Literal["text_to_video", "image_to_video"]
+
+
+class RecipeIn(BaseModel):
+    """What to fit a run file to. What is null is the recipe's own choice."""
+
+    model_config = ConfigDict(extra="forbid", strict=True)
+
+    job: str = Field(pattern=JOB_ID)
+    export: str | None = Field(default=None, pattern=JOB_ID, description="A decision; null: the job's own.")
+    hold: str | None = Field(default=None, pattern=JOB_ID, description="A kept version of its shards.")
+    size: Literal["mini", "tiny", "full"] = Field(default="full", description="Of the paper's stages, without `start`.")
+    start: str | None = Field(default=None, max_length=4096, description="The model's folder. All below needs it.")
+    task: Task | None = None
+    all_weights: bool = False
+    fp8: bool = Field(default=False, description="Sets `compute.fp8_base`.")
+    steps: int | None = Field(default=None, ge=1, le=10**9)
+    global_batch: int = Field(default=1, ge=1, le=10**6)
+    clips: bool = True
+    photos: bool = Field(default=False, description="Train on the job's uploaded photos, if the model can.")
+    trigger_word: str = Field(default="", max_length=200, description="If the model takes prompts.")
+    prompts: list[Annotated[str, Field(max_length=2000)]] = Field(default=[], max_length=20, description="To validate.")
+    lora: str | None = Field(default=None, max_length=4096, description="The file or folder of a LoRA to start from.")
+    width: int | None = Field(default=None, ge=1, le=10**4)
+    height: int | None = Field(default=None, ge=1, le=10**4)
+    frames: int | None = Field(default=None, ge=1, le=10**4)
+    rank: int | None = Field(default=None, ge=1, le=4096)
+    learning_rate: float | None = Field(default=None, gt=0, le=1)
+
+
+class RecipeValues(BaseModel):
+    """What the run file has for the choices, and which of them the model has."""
+
+    task: str
+    tasks: list[str]
+    takes_text: bool
+    takes_photos: bool
+    takes_fp8: bool
+    steps: int
+    width: int
+    height: int
+    frames: int
+    rank: int | None
+    learning_rate: float
+
+
+class RecipeOut(BaseModel):
+    """A run file that is fitted to a dataset."""
+
+    run_file: str
+    notes: list[str] = Field(description="What was fitted, and what each stage loses.")
+    values: RecipeValues | None = Field(default=None, description="With `start`.")
+
+
+def run_api(jobs: Jobs) -> APIRouter:
+    """The routes for the runs among these jobs."""
+    router = APIRouter(prefix="/api", tags=["runs"])
+
+    @router.post("/runs", status_code=201, responses=fault_responses(409, 503, 507))
+    def submit_run(wanted: RunIn, response: Response, principal: Submitter) -> JobOut:
+        """Submit a training run. It is checked now, and is then one of /api/jobs."""
+        job = jobs.submit_run(wanted.order(), principal.name)
+        response.headers["Location"] = f"/api/jobs/{job.record.id}"
+        return JobOut.of(job)
+
+    @router.post("/runs/check", responses=fault_responses(409, 503), dependencies=[needs("submit")])
+    def check_run(wanted: RunIn) -> RunCheck:
+        """Check a training run as for submitting it, and queue nothing."""
+        run = jobs.check_run(replace(wanted.order(), estimates=True))
+        stages = [StagePlan(**each) for each in run.stages]
+        return RunCheck(name=run.name, cpus=run.cpus, gpus=run.gpus, notes=run.notes, stages=stages)
+
+    @router.get("/jobs/{job}/recipe", responses=fault_responses(404, 409), dependencies=[needs("submit")])
+    def recipe(
+        job: JobId,
+        size: Literal["mini", "tiny", "full"] = "full",
+        export: Annotated[str | None, Query(pattern=JOB_ID, description="A decision; null: the job's own.")] = None,
+        hold: Annotated[str | None, Query(pattern=JOB_ID, description="A kept version of its shards.")] = None,
+        start: Annotated[str | None, Query(max_length=4096, description="Fine-tune the model in this folder.")] = None,
+        all_weights: Annotated[bool, Query(description="With `start`: no LoRA.")] = False,
+        steps: Annotated[int | None, Query(ge=1, le=10**9, description="With `start`; null: fitted.")] = None,
+        global_batch: Annotated[int, Query(ge=1, le=10**6, description="With `start`.")] = 1,
+    ) -> RecipeOut:
+        """A run file for a job's shards, as `clipmill train recipe` writes it: the paper's stages, or one `--from`."""
+        choices: dict[str, Any] = {"start": start, "all_weights": all_weights, "steps": steps}
+        order = RecipeIn(job=job, size=size, export=export, hold=hold, global_batch=global_batch, **choices)
+        return _fitted_recipe(jobs, order)
+
+    @router.post("/runs/recipe", responses=fault_responses(404, 409), dependencies=[needs("submit")])
+    def recipe_with_choices(wanted: RecipeIn) -> RecipeOut:
+        """The same, with all the choices of the page Train. It changes nothing."""
+        return _fitted_recipe(jobs, wanted)
+
+    return router
+
+
+def _fitted_recipe(jobs: Jobs, wanted: RecipeIn) -> RecipeOut:
+    own, storage = jobs.spec(wanted.job).decision.name, jobs.storage(wanted.job)
+    shards = {"dataset": storage.url(), "export": wanted.export or own, "hold": wanted.hold or ""}
+    if wanted.start is None:
+        made = ask_trainer("recipe", **shards, size=wanted.size, output=jobs.free_name(f"{wanted.job}-{wanted.size}"))
+        return RecipeOut(run_file=made["text"], notes=made["notes"])
+    policy = run_policy(jobs.policy, jobs.root)
+    check_start(wanted.start, policy)
+    if wanted.lora is not None:
+        check_lora(wanted.lora, policy)
+    if (wanted.width is None) != (wanted.height is None):
+        raise JobError(422, "width, height: give both or neither")
+    if not wanted.clips and not wanted.photos:
+        raise JobError(422, "there is nothing to train on without the photos")
+    choices = wanted.model_dump(exclude={"job", "size", "export", "hold", "photos"})
+    photos = [storage.url(_photos.FOLDER)] if wanted.photos else []
+    made = ask_trainer("fine_tune", **shards, roots=policy.roots, photos=photos, **choices)
+    return RecipeOut(run_file=made["text"], notes=made["notes"], values=made["values"])

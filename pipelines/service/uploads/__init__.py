@@ -1,0 +1,1 @@
+"""Videos, captions and photos that are sent to a job."""

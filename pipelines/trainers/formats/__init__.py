@@ -1,0 +1,1 @@
+"""A file for each trainer that the export writes for."""

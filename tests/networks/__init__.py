@@ -1,0 +1,1 @@
+"""Trains the small networks whose weights are in the package."""
