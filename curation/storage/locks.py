@@ -171,7 +171,7 @@ def leased(
     folder: str = "",
     wait: bool = False,
 ) -> Iterator[None]:
-    """Hold the lease of a tree while the block runs. See `owner.owned` for the arguments. Raises Held, or OSError.
+    """Hold the lease of a tree while the block runs. See `owned` for the arguments. Raises Held, or OSError.
 
     A renewal that finds a successor ends the process, unless the holder has `is_current` and so stops by itself.
     """

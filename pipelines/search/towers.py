@@ -85,7 +85,7 @@ class Towers:
 def _load(dataset: Dataset, model: str) -> Any:
     """Load the model as the dataset's job names it."""
     if retired := retired_model(model):
-        command = f"clipmill score {shlex.quote(str(dataset))} --set {retired.renewal}"
+        command = f"clipmill score {shlex.quote(str(dataset))} --set {shlex.quote(retired.renewal)}"
         raise WeightsUnavailable(f"it is retired; `{command}` embeds the clips again")
     models = (read_yaml(dataset.storage.read("job.yaml")) or {}).get("models", {})
     role = models.get("roles", {}).get("similarity", {})

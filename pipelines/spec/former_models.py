@@ -78,7 +78,7 @@ def retired_role_warnings(asked: Spec, running: Spec) -> list[str]:
     return [
         f"{each.key}: this dataset's {each.name} is retired, so its values stay and new clips get none. To measure "
         f"all clips with {each.replacement}, which can change verdicts, run "
-        f"`clipmill score {shlex.quote(asked.output)} --set {each.renewal}`"
+        f"`clipmill score {shlex.quote(asked.output)} --set {shlex.quote(each.renewal)}`"
         for each in RETIRED
         if each.role in off
     ]
