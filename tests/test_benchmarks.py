@@ -159,6 +159,7 @@ class Inputs:
         lists = {
             "concept_videos": [first | {"part": "test", "clips": shown}],
             "clean_videos": listed,
+            "edited_videos": [],
             "clean_footage": [listed[0] | {"footage": "jump_cuts"}],
             "broadcasts": [listed[0] | {"broadcast": "a", "clips": [listed[0]["clips"][0] | {"play": True}]}],
             "single_shots": listed,

@@ -5,13 +5,15 @@ import subprocess
 from fractions import Fraction
 
 import av
+import cv2
 import numpy as np
 import pytest
 
 from tests.benchmarks.clean_clips.clean import faults, tally_clips
-from tests.benchmarks.clean_clips.clean_labels import Delivered, cut_errors, is_usable
+from tests.benchmarks.clean_clips.clean_labels import Delivered, cut_errors, has_flawed_end, is_usable
 from tests.benchmarks.clean_clips.clean_pixels import decode, locate
 from tests.benchmarks.clean_clips.clean_run import code_version
+from tests.benchmarks.clean_clips.clean_sheets import write_sheets
 from tests.benchmarks.harness import interval
 from tests.media import film
 
@@ -123,6 +125,31 @@ def test_a_harmed_clip_is_not_delivered():
 def test_cuts_count_only_where_the_labels_are_sure():
     video = {"transitions_s": [[1, 1], [3, 4]], "doubtful_s": [[5, 6]], "until_s": 8}
     assert cut_errors([[2, 2], [3.5, 3.5], [5.5, 5.5], [9, 9]], video) == (2, 1, 1)
+
+
+@pytest.mark.parametrize(
+    ("span_s", "if_exact", "if_rough"),
+    [
+        ((2, 5), False, False),
+        ((1.96, 5), True, False),
+        ((1.8, 5), True, True),
+        ((2, 5.04), True, True),
+        ((2, 7), False, False),
+    ],
+)
+def test_one_frame_of_a_transition_is_a_flawed_end_where_the_labels_are_exact(span_s, if_exact, if_rough):
+    video = {"transitions_s": [[1, 2], [5, 5]]}
+    assert has_flawed_end(Delivered(*span_s, FPS), video) == if_rough
+    assert has_flawed_end(Delivered(*span_s, FPS), video | {"transition_kinds": ["push", "cut"]}) == if_exact
+
+
+def test_a_sheet_shows_the_very_first_and_last_frame(tmp_path):
+    counting = "color=s=64x48:r=60:d=1,geq=lum=16+4*N*219/255:cb=128:cr=128"
+    video = tmp_path / "counting.mkv"
+    subprocess.run(["ffmpeg", "-v", "error", "-f", "lavfi", "-i", counting, "-c:v", "ffv1", video], check=True)
+    write_sheets({str(video): [("", Delivered(10 / 60, 50 / 60, 60))]}, tmp_path / "sheets")
+    sheet = cv2.imread(str(tmp_path / "sheets/000.png"))
+    assert (sheet[200, [200, -200], 0] / 4).round().tolist() == [10, 49]
 
 
 def test_clips_of_one_video_do_not_narrow_the_interval():

@@ -3,12 +3,14 @@
     python -m tests.benchmarks.clean_clips.clean FOLDER WORK [--part tuning] [--no-filters]
         [--checkout OTHER] [--kind phone]
 
-FOLDER holds the videos of clean_videos.json, under any names. WORK gets a folder for each version of the code, with the
-datasets; a second run skips the finished steps. Its contact sheets show each usable clip that is lost, with the rule
-behind the loss, and the delivered clips that clean_judge.py has no verdict on. Choose nothing by the part `test`.
+FOLDER holds the videos of clean_videos.json and edited_videos.json, under any names. WORK gets a folder for each
+version of the code, with the datasets; a second run skips the finished steps. Its contact sheets show each usable clip
+that is lost, with the rule behind the loss, and the delivered clips that clean_judge.py has no verdict on. Choose
+nothing by the part `test`. The row `exact` has edited_videos.json, whose transitions are labelled to the frame.
 
     clean          no cut, overlay, bar or regular repeat is left, and it is no title card, screen, composite or still,
                    nor blurred, shaky or dark; animation may repeat frames
+    flawed end     it begins or ends inside a transition, or with up to 0.5 s of another shot
     unharmed       no needless crop; 90 % of each face and 75 % of the subject are kept; no real frame is deleted, and
                    none moves by over 0.1 s
     needless crop  keeps under 95 % of an image without overlays, or under 70 % of the largest clean rectangle
@@ -35,6 +37,7 @@ from tests.benchmarks.harness import print_table, read_list, with_interval
 
 Tally = dict[str, tuple[int, int]]
 """For each measure, the count and the total of one video."""
+LISTS = ("clean_videos", "edited_videos")
 
 
 def labelled_clips(exported: Sequence[Delivered], video: Labels) -> list[Delivered]:
@@ -79,7 +82,8 @@ def tally_clips(exported: Sequence[Delivered], video: Labels) -> Tally:
     return {
         "kept clips clean and unharmed": _count([clip in good for clip in kept]),
         "usable clips delivered": _count([is_delivered(span, good) for span in usable]),
-        "of those usable from end to end": _count([is_delivered(span, good) for span in whole]),
+        "kept clips with a flawed end": _count([labels.has_flawed_end(clip, video) for clip in kept]),
+        "clips usable from end to end, delivered": _count([is_delivered(span, good) for span in whole]),
         "usable seconds delivered": (round(delivered_s), round(sum(end - start for start, end in usable))),
         "needless crops on clean clips": _count(["needless crop" in labels.harms(clip, video) for clip in plain]),
     }
@@ -137,10 +141,14 @@ def tally_cuts(found_s: Sequence[Sequence[float]], video: Labels) -> Tally:
 
 def print_by_kind(tallies: dict[str, Tally], videos: dict[str, Labels]) -> None:
     measures, rows = list(next(iter(tallies.values()))), []
-    for kind in ("all", *labels.KINDS):
-        if chosen := [tally for path, tally in tallies.items() if kind in ("all", videos[path]["kind"])]:
+    for kind in ("all", "exact", *labels.KINDS):
+        if chosen := [tally for path, tally in tallies.items() if _is_of(kind, videos[path])]:
             rows.append([kind, *(_cell(np.array([tally[measure] for tally in chosen])) for measure in measures)])
     print_table(["%", *measures], rows)
+
+
+def _is_of(kind: str, video: Labels) -> bool:
+    return labels.is_exact(video) if kind == "exact" else kind in ("all", video["kind"])
 
 
 def _cell(counts: np.ndarray) -> str:
@@ -174,7 +182,7 @@ def _options() -> argparse.Namespace:
 
 def main() -> None:
     options = _options()
-    videos = labels.find_videos(options.folder, options.part)
+    videos = labels.find_videos(options.folder, options.part, lists=LISTS)
     videos = {path: video for path, video in videos.items() if video["kind"] in (options.kind or labels.KINDS)}
     if options.data_juicer:
         exported = clean_peer.exported_clips(options.data_juicer, videos, options.work.resolve() / "data-juicer")

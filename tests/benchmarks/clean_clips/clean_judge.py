@@ -1,7 +1,7 @@
 """The second judge of the clean benchmark: would a person who curates training video reject this delivered clip?
 
-Two labellers answer that independently, from contact sheets that show no score. A flaw is **severe** if they would
-reject the clip for it, and **minor** if they would notice it and keep the clip.
+One or two labellers answer that independently, from contact sheets that show no score. A flaw is **severe** if they
+would reject the clip for it, and **minor** if they would notice it and keep the clip.
 
     flaw      severe                                               minor
     cut       a cut, dissolve, wipe or fade is visible in it       the first or last frame has a faint trace of one
@@ -33,7 +33,7 @@ from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels
 Verdict = dict[str, Any]
 SEVERE_IN_MOTION = {"shaky", "retimed", "unrecognized"}
 
-_SAME_S, _SAME_PERCENT = 0.03, 1.0
+_SAME_S, _SAME_PERCENT = 0.008, 1.0  # one frame more is another clip, also at 60 fps
 
 
 def verdict_of(clip: Delivered, video: Labels, verdicts: Sequence[Verdict]) -> Verdict | None:
@@ -52,7 +52,10 @@ def rejections(verdict: Verdict) -> list[bool]:
 
 
 def agreement(verdicts: Sequence[Verdict]) -> str:
-    """How often the two labellers agree on rejecting a clip, with Cohen's kappa."""
+    """How often two labellers agree on rejecting a clip, with Cohen's kappa."""
+    verdicts = [verdict for verdict in verdicts if len(verdict["flaws"]) == 2]
+    if not verdicts:
+        return "no clip has two labellers"
     first, second = np.array([rejections(verdict) for verdict in verdicts]).T
     same = np.mean(first == second)
     by_chance = first.mean() * second.mean() + (1 - first.mean()) * (1 - second.mean())

@@ -1,4 +1,4 @@
-"""The labels of clean_videos.json, and what they say of a delivered clip. Nothing here calls the product.
+"""The labels of clean_videos.json and edited_videos.json, and what they say of a delivered clip.
 
 A video has a `kind`, `transitions_s` (start and end; equal for a hard cut) and `clips`. Its labels begin at `from_s`
 and end at `until_s`, if these are given, and say nothing of cuts in its `doubtful_s`. `speed` marks those from which
@@ -12,7 +12,9 @@ the benchmarks of speed and of exports take their videos, and `stock_mark` names
 - `defects` that nothing repairs. Title cards, screens and composites are `graphics`; text in the scene is no defect.
 - `camera`, where the move is clear.
 
-Boxes are left, top, right and bottom in percent. All labels are model-labelled from contact sheets.
+In edited_videos.json, times are exact to the frame: `transition_kinds` names each transition, and a clip's `frames` are
+its first and last clean one. Boxes are left, top, right and bottom in percent. All labels are model-labelled from
+contact sheets. Nothing here calls the product.
 """
 
 import itertools
@@ -34,7 +36,8 @@ _BOX_ERROR = 1.5  # percent: how exactly boxes were read off the sheets
 _RATE_ERROR = 1.07  # 24 and 25 fps look the same there
 _TIME_ERROR_S = 0.1
 _ROUNDING_S = 0.005
-_INVISIBLE = 0.1  # of a gradual transition, at either end
+_INVISIBLE = 0.1  # of a gradual transition, at either end, unless it is labelled to the frame
+_END_S = 0.5  # of a clip
 _USABLE_AREA = 0.6  # of the image, which a crop must be able to keep
 _UNCROPPED_AREA = 0.95  # of the image: trimming the soft edge of a bar is no crop
 _ENOUGH_OF_BEST = 0.7  # of the largest clean rectangle
@@ -58,13 +61,20 @@ class Delivered:
     recognized: bool = True
 
 
-def find_videos(folder: Path, part: str, split: str = "part") -> dict[str, Labels]:
+def find_videos(
+    folder: Path, part: str, split: str = "part", lists: Sequence[str] = ("clean_videos",)
+) -> dict[str, Labels]:
     """The labels of a part's videos by their paths. Files are recognized by their hashes.
 
     The split `half` divides the tuning part again, into `tuning` and `test`, for the benchmarks of other scores.
     """
-    wanted = [video for video in read_list("clean_videos") if video.get(split) == part]
+    wanted = [video for name in lists for video in read_list(name) if video.get(split) == part]
     return {str(path): video for path, video in find_listed(wanted, folder).items()}
+
+
+def is_exact(video: Labels) -> bool:
+    """Whether its transitions are labelled to the frame."""
+    return "transition_kinds" in video
 
 
 def labelled_s(video: Labels) -> tuple[float, float]:
@@ -84,7 +94,7 @@ def labels_of(clip: Delivered, video: Labels) -> list[Labels]:
 
 def flaws(clip: Delivered, video: Labels) -> set[str]:
     """What the source had wrong and the clip still has. One that is mostly `unlabelled` does not count as clean."""
-    found = {"cut"} if _has_cut(video, clip.start_s, clip.end_s) else set()
+    found = {"cut"} if _transitions_in(video, clip.start_s, clip.end_s) else set()
     labels = labels_of(clip, video)
     if sum(overlap_s(clip, label["span_s"]) for label in labels) < (clip.end_s - clip.start_s) / 2:
         found.add("unlabelled")
@@ -100,6 +110,12 @@ def flaws(clip: Delivered, video: Labels) -> set[str]:
         if video["kind"] != "animation" and clip.rate_fps > _RATE_ERROR * label.get("true_fps", clip.rate_fps):
             found.add("repeats")
     return found
+
+
+def has_flawed_end(clip: Delivered, video: Labels) -> bool:
+    """Whether it begins or ends inside a transition, or with a few frames of another shot."""
+    shown = _transitions_in(video, clip.start_s, clip.end_s)
+    return any(first < clip.start_s + _END_S or last > clip.end_s - _END_S for first, last in shown)
 
 
 def harms(clip: Delivered, video: Labels) -> set[str]:
@@ -145,7 +161,7 @@ def usable_span(label: Labels, video: Labels) -> Sequence[float] | None:
 
 
 def _is_clean(label: Labels, video: Labels, start_s: float, end_s: float) -> bool:
-    if label.get("defects") or _has_cut(video, start_s, end_s):
+    if label.get("defects") or _transitions_in(video, start_s, end_s):
         return False
     overlays = _overlays(Delivered(start_s, end_s, 0), label)
     return _largest_clean_area(label, overlays) >= _USABLE_AREA * _area(label.get("inside_bars", WHOLE))
@@ -204,8 +220,10 @@ def _area(box: Box) -> float:
     return max(0, box[2] - box[0]) * max(0, box[3] - box[1])
 
 
-def _has_cut(video: Labels, start_s: float, end_s: float) -> bool:
-    return any(
-        min(last - start_s, end_s - first) > _INVISIBLE * (last - first) + _ROUNDING_S
+def _transitions_in(video: Labels, start_s: float, end_s: float) -> list[Sequence[float]]:
+    invisible = 0 if is_exact(video) else _INVISIBLE
+    return [
+        (first, last)
         for first, last in video["transitions_s"]
-    )
+        if min(last - start_s, end_s - first) > invisible * (last - first) + _ROUNDING_S
+    ]

@@ -14,6 +14,8 @@ Titled = tuple[str, Delivered]
 
 _LARGE, _SMALL = (480, 360), (240, 180)  # width and height of a cell
 _MOMENTS = 6
+_BESIDE_ENDS = (1, 2, 4, 8, 12, -13, -9, -5, -3, -2)  # numbers of frames
+_STRIP_PX = 120
 _CLIPS_PER_SHEET = 4
 _TITLE_PX = 20
 _GRAY, _WHITE, _GREEN = 70, (255, 255, 255), (0, 255, 0)
@@ -22,7 +24,8 @@ _GRAY, _WHITE, _GREEN = 70, (255, 255, 255), (0, 255, 0)
 def write_sheets(clips: Mapping[str, Sequence[Titled]], folder: Path) -> None:
     """Writes PNG files with a row for each of these clips, which are listed by the paths of their videos.
 
-    A row has the clip's first frame, four more, its rectangle in the source, a slice through time, and its last frame.
+    A row has the clip's very first frame, four more, its rectangle in the source, a slice through time, and its very
+    last frame. Below are the frames that follow the first and lead to the last, since a transition shows as a change.
     """
     folder.mkdir(exist_ok=True)
     for old in folder.glob("*.png"):
@@ -46,7 +49,9 @@ def _rows(path: str, clips: Sequence[Titled]) -> Iterator[np.ndarray]:
         upper = np.hstack([_cell(image, _SMALL) for image in (*between[:2], source)])
         lower = np.hstack([_cell(image, _SMALL) for image in (*between[2:], in_time)])
         row = np.hstack([_cell(first, _LARGE), np.vstack([upper, lower]), _cell(last, _LARGE)])
-        row = cv2.copyMakeBorder(row, _TITLE_PX, 0, 0, 0, cv2.BORDER_CONSTANT)
+        beside = (shown[np.clip(k, -len(shown), len(shown) - 1)] for k in _BESIDE_ENDS)
+        strip = np.hstack([_cell(image, (row.shape[1] // len(_BESIDE_ENDS), _STRIP_PX)) for image in beside])
+        row = cv2.copyMakeBorder(np.vstack([row, strip]), _TITLE_PX, 0, 0, 0, cv2.BORDER_CONSTANT)
         yield cv2.putText(row, title, (2, _TITLE_PX - 5), cv2.FONT_HERSHEY_SIMPLEX, 0.55, _WHITE)
 
 
