@@ -28,8 +28,8 @@ CHARTS = [
         "Time for an hour of HD clips, on two cores (lower is better)",
         "Time for an hour delivered",
         {
-            "Clipmill, exact clips": "`clipmill curate` |",
-            "Clipmill, exact clips, preset clean": "`clipmill curate --preset clean`",
+            "Clipmill, exact clips": "`clipmill curate --preset none`",
+            "Clipmill, exact clips, preset clean": "`clipmill curate`, which",
             "video2dataset, exact clips": "video2dataset 1.3.0: cuts, exact",
             "Data-Juicer, exact clips": "Data-Juicer",
             "Clipmill, keyframe clips, only flow": "Clipmill, with only cuts",

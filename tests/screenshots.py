@@ -55,9 +55,9 @@ def run(*arguments: str | Path) -> None:
 
 def curate_videos(videos: Path, out: Path) -> None:
     settings = ["--set", "clips.min=1s", "--set", "models.roles.similarity=clip_vit_b32_openai"]
-    run("curate", videos, "-o", out, "--preset", "clean", *settings)
+    run("curate", videos, "-o", out, *settings)
     run("concept", out, "dragon", "--text", "a dragon")
-    run("decide", out, "--preset", "clean", "--name", "balanced", "--budget", "6", "--balance-content")
+    run("decide", out, "--name", "balanced", "--budget", "6", "--balance-content")
 
 
 def curate_flawed(out: Path) -> None:
@@ -69,7 +69,7 @@ def curate_flawed(out: Path) -> None:
     for name, change in {"bunny-small": "scale=480:270", "bunny-with-bars": "scale=640:360,pad=640:480:0:60"}.items():
         ffmpeg = ["ffmpeg", "-v", "error", "-y", "-i", original]
         subprocess.run([*ffmpeg, "-vf", change, videos / f"{name}.mp4"], check=True)
-    run("curate", videos, "-o", out, "--preset", "clean")
+    run("curate", videos, "-o", out)
 
 
 def draw_before_and_after(out: Path, flawed: Path) -> None:

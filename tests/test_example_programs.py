@@ -25,7 +25,7 @@ Run = Callable[..., str]
 @pytest.fixture(scope="module")
 def dataset(tmp_path_factory: pytest.TempPathFactory) -> Path:
     out = tmp_path_factory.mktemp("examples") / "out"
-    decision = {"rules": {"motion.coarse": {"drop_lowest": "40%"}}}
+    decision = {"preset": "none", "rules": {"motion.coarse": {"drop_lowest": "40%"}}}
     with in_process():
         clips = clipmill.curate(media.film("bikes.mp4"), out, scores={"text": "off"}, decision=decision)
     assert 0 < len(clips.decision("default")) < len(clips)

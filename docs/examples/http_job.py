@@ -25,7 +25,6 @@ videos, name = sys.argv[1:]
 spec = {
     "input": {"uris": [videos]},  # an absolute path or a URL, below an --input of the service
     "output": name,
-    "decision": {"preset": "clean"},
 }
 job = body(service.post("/api/jobs", json=spec))
 

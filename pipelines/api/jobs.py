@@ -23,10 +23,10 @@ from pipelines.errors import JobFailed, Refused
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.output import job_locked
 from pipelines.job.status.progress import Display, source_totals, total_failure
-from pipelines.job.status.summary import failed_everywhere, failed_scores
+from pipelines.job.status.summary import dropped_lines, failed_everywhere, failed_scores, nothing_kept_lines
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import adding_to, apply, resolve
-from pipelines.spec.presets import with_own_preset, with_preset
+from pipelines.spec.presets import with_preset
 
 Place = str | os.PathLike[str]
 AnyScorer = Scorer | type[Scorer] | str
@@ -51,7 +51,8 @@ def curate(
         videos: files, folders, globs, lists or URLs.
         output: the dataset's folder or URL.
         scorers: your own, as objects, classes, `module:name` or names of entry points.
-        preset: ready-made rules for the job's decision.
+        preset: ready-made rules for the job's decision. By default the dataset's, and `clean` for a new one. `none`
+            keeps every clip.
         address: of a Ray cluster.
         progress: show it on standard error.
         add: add the videos to the existing dataset `output`, with the settings that it has. With no videos and a
@@ -78,9 +79,10 @@ def curate(
                 apply(data, change)
         if partition is not None:
             data["input"]["partition"] = partition
-        job = parse_spec(data, "curate")
+        if preset:
+            data["decision"] = {**data.get("decision", {}), "preset": preset}
+        job = with_preset(parse_spec(data, "curate"), warnings.warn)
         job = job.with_input(retry_failed=True) if retry_failed else job
-        job = with_preset(job, preset, warnings.warn) if preset else with_own_preset(job, warnings.warn)
         return _run(partial(whole_job.curate, add=add), with_scorers(job, objects), address, progress)
 
 
@@ -170,6 +172,8 @@ def _run(job: Callable[..., Dataset], spec: Spec, address: str | None, progress:
             warnings.warn(
                 f"{name} failed on {count} of {plural(each.clips, 'clip')} ({each.failures[0]})", stacklevel=3
             )
+    if lines := nothing_kept_lines(dataset, spec.decision.name):
+        warnings.warn("\n".join([*dropped_lines(dataset, spec.decision.name), *lines]), stacklevel=3)
     return open_clips(spec.output)
 
 

@@ -23,7 +23,7 @@ from curation.weights.implementations import PROFILES
 from pipelines.commands.main import again
 from pipelines.spec import Spec, SpecError, parse_spec, read_yaml, read_yaml_text
 from pipelines.spec.changes import adding_to, apply
-from pipelines.spec.presets import with_own_preset, with_preset
+from pipelines.spec.presets import with_preset
 
 if TYPE_CHECKING:
     from pipelines.catalog.dataset import Dataset
@@ -41,6 +41,12 @@ profile_option = click.option(
     "--profile",
     type=click.Choice(["off", *PROFILES]),
     help="Models for scores and captions (see `clipmill models list`); replaces the spec's models.profile.",
+)
+preset_option = click.option(
+    "--preset",
+    metavar="NAME",
+    help="Ready-made rules; replaces the spec's decision.preset. none keeps every clip. "
+    "[default: the dataset's, and clean for a new one]",
 )
 retry_option = click.option(
     "--retry-failed",
@@ -75,7 +81,7 @@ RETRY_FAILED = "input.retry_failed=true"
 )
 @click.option("--detector", type=click.Choice(DETECTORS), help="Shot detector; replaces the spec's cuts.detector.")
 @profile_option
-@click.option("--preset", metavar="NAME", help="Ready-made rules, e.g. clean; replaces the spec's decision.preset.")
+@preset_option
 @_scorer_option
 @click.option(
     "--add",
@@ -121,7 +127,7 @@ def command(
         spec = resolve(what, output, changes, scorers, more=more, add=add, preset=preset, partition=partition)
     except SpecError as error:
         refuse(str(error))
-    run(spec, address, add=add)
+    run(with_preset(spec, note), address, add=add)
 
 
 def with_profile(changes: tuple[str, ...], profile: str | None) -> tuple[str, ...]:
@@ -172,13 +178,15 @@ def resolve(
             apply(data, change)
         if partition is not None:
             apply(data, f"input.partition={json.dumps(partition)}")
+        if preset:
+            apply(data, f"decision.preset={json.dumps(preset)}")
         if scorers and isinstance(named := data.get("scorers") or [], list):
             data["scorers"] = named + [each for each in scorers if each not in named]
-    spec = parse_spec(data, where)
-    return with_preset(spec, preset, _note) if preset else with_own_preset(spec, _note)
+    return parse_spec(data, where)
 
 
-def _note(line: str) -> None:
+def note(line: str) -> None:
+    """Tell the user something about the job that is about to start."""
     click.echo(f"clipmill: {line}", err=True)
 
 
@@ -208,13 +216,14 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
         flawed_caption_lines,
         lost_footage_lines,
         no_clip_lines,
+        nothing_kept_lines,
     )
     from pipelines.report.costs import disk_use, read_cpu_time
 
     work = work or (partial(curate, add=True) if add else curate)
     log_if_asked()
-    for note in spec.notes():
-        click.echo(f"clipmill: {note}", err=True)
+    for line in spec.notes():
+        note(line)
     with running(kept=f"; {KEPT}") as show, naming_odd_spaces(spec.input.uris, Refused):
         dataset = work(spec, address, show)
     console = Console(highlight=False)
@@ -237,11 +246,12 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
             lost_footage_lines(dataset),
             already_cut_lines(dataset, spec),
             dropped_lines(dataset, spec.decision.name),
+            nothing_kept_lines(dataset, spec.decision.name),
             header_crop_lines(dataset, spec, sources),
         ),
     ):
         click.echo("\n".join(lines) + "\n")
-    if not decided["rules"] and (preview := clean_preview(dataset)):
+    if not decided["rules"] and (preview := clean_preview(dataset, spec.decision.name)):
         click.echo("\n".join(preview) + "\n")
     report = dataset.storage.url("report.html")
     console.print(f"storage  {disk_use(dataset.storage)}", soft_wrap=True)

@@ -98,7 +98,8 @@ def _prepare_job(ctx: click.Context) -> None:
     collect_rarely()
     options = {argument.partition("=")[0] for argument in sys.argv}
     if "--address" not in options and not is_chosen(None) and machine.cpu_count() > 1:
-        ctx.with_resource(started_ahead(["workers.preload_text" if "--preset" in options else "workers.preload"]))
+        has_ocr = not any(argument.endswith("scores.text=off") for argument in sys.argv)
+        ctx.with_resource(started_ahead(["workers.preload_text" if has_ocr else "workers.preload"]))
     from curation.dataset.arrow_alone import leave_pandas_out
 
     leave_pandas_out()
@@ -148,7 +149,7 @@ def main() -> None:
     """Clipmill turns raw video into training clips, and trains a latent video diffusion model on them.
 
     \b
-    clipmill curate FOLDER -o OUT --preset clean
+    clipmill curate FOLDER -o OUT
     clipmill dashboard OUT
     """
 

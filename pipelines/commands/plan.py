@@ -12,7 +12,7 @@ from pipelines.catalog.words.formatting import count, counted, size
 from pipelines.commands.curate import refuse
 from pipelines.job.plan import HOURS_PER_YEAR, CorpusPlan, Node, PlanError, make_plan, measured
 from pipelines.spec import SpecError, read_spec
-from pipelines.spec.presets import with_own_preset
+from pipelines.spec.presets import with_preset
 
 
 class _Number(click.FloatRange):
@@ -69,7 +69,7 @@ def plan_command(
         video_hours = hours if hours is not None else (years or 0.0) * HOURS_PER_YEAR
         within_h = None if days is None else 24 * days
         node = Node(node_cpus, node_gpus, price, token_price, gpu_memory or math.inf)
-        job = with_own_preset(read_spec(spec))
+        job = with_preset(read_spec(spec))
         if header_crop is not None:
             shards = job.shards.model_copy(update={"header_crop": "on" if header_crop else "off"})
             job = job.model_copy(update={"shards": shards})

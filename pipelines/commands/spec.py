@@ -6,7 +6,7 @@ import click
 
 from pipelines.commands.curate import refuse
 from pipelines.spec import Spec, SpecError, read_spec
-from pipelines.spec.presets import with_own_preset
+from pipelines.spec.presets import with_preset
 from pipelines.spec.spec_template import TEMPLATE
 
 
@@ -37,7 +37,7 @@ def validate(spec: str) -> None:
 def render(spec: str) -> None:
     """Print SPEC with every default written out."""
     try:
-        click.echo(with_own_preset(read_spec(spec)).as_yaml(), nl=False)
+        click.echo(with_preset(read_spec(spec)).as_yaml(), nl=False)
     except SpecError as error:
         refuse(str(error))
 

@@ -21,7 +21,9 @@ from pipelines.catalog.words.formatting import clock
 from pipelines.commands._ray_dashboard import use_dashboard
 from pipelines.commands.curate import (
     RETRY_FAILED,
+    note,
     partition_option,
+    preset_option,
     profile_option,
     refuse,
     resolve,
@@ -33,6 +35,7 @@ from pipelines.service.client import Client, ServiceError
 from pipelines.spec import SpecError
 from pipelines.spec.changes import Scoring, named_scorers
 from pipelines.spec.changes import resolve as resolve_dataset
+from pipelines.spec.presets import with_preset
 
 _address = click.option(
     "--address", metavar="URL",
@@ -52,7 +55,7 @@ _T = TypeVar("_T")
 @click.option("-o", "--output", metavar="OUT", help="Dataset folder or URL; replaces the spec's output.")
 @click.option("--set", "changes", multiple=True, metavar="KEY=VALUE", help="Change a key, e.g. clips.mode=exact.")
 @profile_option
-@click.option("--preset", metavar="NAME", help="Ready-made rules, e.g. clean; replaces the spec's decision.preset.")
+@preset_option
 @click.option("--score", is_flag=True, help="Add scores to DATASET, as `clipmill score` does.")
 @click.option("--decision", metavar="NAME", help="With --score: only for the clips that this decision keeps.")
 @click.option("--installed", is_flag=True, help="With --ray: use the clipmill that is installed on the cluster.")
@@ -113,6 +116,7 @@ def submit(
             else:
                 scorers = tuple(named_scorers(changes))
                 asked = resolve(spec, output, changes, scorers, add=add, preset=preset, partition=partition)
+                with_preset(asked, note)  # only for its notes: the cluster, which sees the dataset, adds the rules
             jobs = _ray_jobs(address)
             _once_started(jobs.list)
             job = jobs.submit(asked, installed=installed, scoring=scoring, add=add)
@@ -130,6 +134,7 @@ def submit(
             job = _once_started(lambda: service.add(str(output), [local_uri(spec)]))
         else:
             asked = resolve(spec, output, changes, preset=preset, partition=partition)
+            with_preset(asked, note)
             job = _once_started(lambda: service.submit(asked))
         click.echo(job)
         if wait:

@@ -46,7 +46,7 @@ class Gaps:
 
 def find_gaps(spec: Spec, scores: Scores) -> Gaps:
     """The gaps for the job's preset."""
-    if spec.decision.preset_name == "off" or not scores.ungated:
+    if not scores.ungated:
         return Gaps()
     preset, decision = version_in(spec.output, spec.decision.preset_name, {}), spec.decision
     rules = {name: rule for name, rule in preset["rules"].items() if decision.rules.get(name) == rule}
@@ -71,7 +71,7 @@ def without_gaps(spec: Spec, gaps: Gaps) -> Spec:
     changes: dict[str, Any] = {"rules": keeping_unmeasured(rules, gaps.in_some_clips)}
     if _CROP in gaps.in_all_clips:
         changes["crop"] = None
-    return spec.model_copy(update={"decision": spec.decision.model_copy(update=changes)})
+    return spec.with_decision(**changes)
 
 
 def record_left_out(dataset: Dataset, gaps: Gaps) -> None:

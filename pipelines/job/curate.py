@@ -39,7 +39,7 @@ from pipelines.spec import Spec
 from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.concepts import with_stored_concepts
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
-from pipelines.spec.presets import with_own_preset
+from pipelines.spec.presets import with_preset
 from pipelines.store.commit import Committer, duplicate_row
 from workers.cpu_clock import CpuClock
 
@@ -101,7 +101,7 @@ def run_job(spec: Spec, closing_steps: Steps, address: str | None, show: Show, *
         curation.cluster.connection.ClusterError: Ray cannot be started or reached.
     """
     with traceless(spec), job_locked(spec.output):
-        return _curate(with_scorers(with_stored_concepts(with_own_preset(spec))), closing_steps, address, show, add)
+        return _curate(with_scorers(with_stored_concepts(with_preset(spec))), closing_steps, address, show, add)
 
 
 def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, add: bool) -> Dataset:

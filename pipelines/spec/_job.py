@@ -287,9 +287,13 @@ class Spec(_Section):
         """The spec with these keys of `input` replaced."""
         return self.model_copy(update={"input": self.input.model_copy(update=keys)})
 
-    def as_yaml(self) -> str:
-        """The resolved spec: every default written out."""
-        data = self.model_dump(mode="json")
+    def with_decision(self, **keys: Any) -> Self:
+        """The spec with these keys of `decision` replaced."""
+        return self.model_copy(update={"decision": self.decision.model_copy(update=keys)})
+
+    def as_yaml(self, *, defaults: bool = True) -> str:
+        """The resolved spec: every default written out, or only the keys that were set."""
+        data = self.model_dump(mode="json", exclude_unset=not defaults)
         text = yaml.safe_dump(data, sort_keys=False, allow_unicode=True)
         return text if "\x85" not in text else yaml.safe_dump(data, sort_keys=False)  # PyYAML reads it as a space
 

@@ -1,35 +1,35 @@
-"""Ready-made rules for a job's decision. A dataset keeps the version of its preset that it was made with."""
+"""Ready-made rules for a job's decision. A dataset keeps its preset, in the version that it was made with."""
 
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from curation.rules import presets
-from curation.rules.rules import RulesError
+from curation.rules.repairs import OVERLAYS
 from pipelines.catalog.words.formatting import some_of
 from pipelines.spec._job import Spec
 from pipelines.spec._reading import SpecError, parse_spec
 from pipelines.spec.changes import stored_job
 from pipelines.spec.earlier_job import earlier_dataset
-from pipelines.spec.sections import NEWEST
+from pipelines.spec.sections import NEWEST, Decision
 
 Preset = Mapping[str, Any]
 """A preset's YAML data."""
 
 
-def with_own_preset(spec: Spec, say: Callable[[str], object] = lambda line: None) -> Spec:
-    """Add the rules of the preset that the spec names. Doing it again changes nothing."""
-    return spec if spec.decision.preset_name == "off" else with_preset(spec, spec.decision.preset, say)
+def with_preset(spec: Spec, say: Callable[[str], object] = lambda line: None) -> Spec:
+    """Add the rules of the spec's preset, for the scores that the job computes and has no rule on.
 
-
-def with_preset(spec: Spec, name: str, say: Callable[[str], object]) -> Spec:
-    """Add a preset's rules for the scores that the job computes and has no rule on. Raises SpecError."""
-    spec = spec.model_copy(update={"decision": spec.decision.model_copy(update={"preset": name})})
-    adopts, name = name.endswith(NEWEST), spec.decision.preset_name
-    try:
-        newest = presets.read(name)
-    except RulesError as error:
-        raise SpecError(f"--preset: {error}") from None
-    kept = version_in(earlier_dataset(spec), name, spec.decision.rules)
+    Doing it again changes nothing.
+    """
+    dataset = earlier_dataset(spec)
+    if spec.decision.preset == "auto":
+        spec = _with_default(spec, dataset, say)
+    elif spec.decision.preset == presets.NONE:
+        spec = _without_former_preset(spec, dataset)
+    adopts, name = spec.decision.preset.endswith(NEWEST), spec.decision.preset_name
+    newest = presets.read(name)
+    kept = version_in(dataset, name, spec.decision.rules)
     if not (changes := _changes(kept, newest)):
         return _with_rules(spec, name, newest, say)
     if not adopts:
@@ -44,8 +44,46 @@ def with_preset(spec: Spec, name: str, say: Callable[[str], object]) -> Spec:
     rules = {score: rule for score, rule in rules.items() if rule is not None}
     effect = "; ".join(adopted.values()) or "your own rules replace all its changes"
     say(f"preset {name}: adopting the newer version: {effect}")
-    spec = spec.model_copy(update={"decision": spec.decision.model_copy(update={"rules": rules})})
-    return _with_rules(spec, name, newest, say)
+    return _with_rules(spec.with_decision(rules=rules), name, newest, say)
+
+
+def _stored_decision(dataset: str) -> Decision | None:
+    try:
+        return Decision.model_validate(stored_job(dataset).get("decision", {}))
+    except (SpecError, ValueError):  # no job, or `open_output` names what is wrong with it
+        return None
+
+
+def _own_rules(decision: Decision, dataset: str) -> dict[str, Any]:
+    """Return the rules of a dataset's decision that are not from its preset."""
+    preset = version_in(dataset, decision.preset_name, {})
+    return {score: rule for score, rule in decision.rules.items() if rule != preset["rules"].get(score)}
+
+
+def _with_default(spec: Spec, dataset: str, say: Callable[[str], object]) -> Spec:
+    """Name the preset of a spec that names none. If it has no rules either, it gets the dataset's."""
+    stored = _stored_decision(dataset)
+    if stored is None:
+        return spec.with_decision(preset=presets.DEFAULT)
+    name = stored.preset_name
+    spec = spec.with_decision(preset=name)
+    if "rules" in spec.decision.model_fields_set:
+        return spec
+    if own := _own_rules(stored, dataset):
+        say(f"this dataset keeps its own rules on {some_of(own.keys())}. To drop them, add --preset {name}")
+    if spec.decision.crop is None:
+        spec = spec.with_decision(crop=stored.crop)
+    return _with_rules(spec, name, {"rules": own, "on_error": stored_job(dataset).get("on_error", "drop")}, say)
+
+
+def _without_former_preset(spec: Spec, dataset: str) -> Spec:
+    """A spec that is the dataset's `job.yaml`, as with `--add`, has the rules of the former preset written out."""
+    stored = _stored_decision(dataset)
+    if stored is None or stored.preset_name == presets.NONE or stored.rules != spec.decision.rules:
+        return spec
+    own = _own_rules(stored, dataset)
+    has_presets_crop = "crop" in presets.read(stored.preset_name) and OVERLAYS not in own
+    return spec.with_decision(rules=own, crop=None if has_presets_crop else spec.decision.crop)
 
 
 def version_in(dataset: str, name: str, own_rules: Mapping[str, Any]) -> Preset:
@@ -90,17 +128,21 @@ def _with_rules(spec: Spec, name: str, preset: Preset, say: Callable[[str], obje
         if off := spec.why_off("crop_area"):
             say(f"preset {name}: not cropping: {off}")
         else:
-            spec = spec.model_copy(update={"decision": spec.decision.model_copy(update={"crop": preset["crop"]})})
+            spec = spec.with_decision(crop=preset["crop"])
+    skipped = defaultdict[str, list[str]](list)
     for score, rule in preset["rules"].items():
+        if score in spec.decision.rules:
+            continue
         # Whether the inputs have captions is not known yet, and a preset's rule must not refuse the job later.
-        if score not in spec.decision.rules and (off := spec.with_input_columns({}).why_off(score)):
-            say(f"preset {name}: skipping the rule on {score}: {off}, so no clip has this score")
+        if off := spec.with_input_columns({}).why_off(score):
+            skipped[off].append(score)
             continue
         data = spec.model_dump(mode="json")
-        data["decision"]["rules"].setdefault(score, rule)
+        data["decision"]["rules"][score] = rule
         try:
-            spec = spec.model_copy(update={"decision": parse_spec(data, name).decision})
+            spec = spec.with_decision(rules=parse_spec(data, name).decision.rules)
         except SpecError as error:
-            reason = str(error).rpartition(f"{score}: ")[2]
-            say(f"preset {name}: skipping the rule on {score}: {reason}")
+            skipped[str(error).rpartition(f"{score}: ")[2]].append(score)
+    for reason, scores in skipped.items():
+        say(f"preset {name}: skipping the {'rule' if len(scores) == 1 else 'rules'} on {', '.join(scores)}: {reason}")
     return spec

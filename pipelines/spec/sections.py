@@ -235,26 +235,26 @@ class Scores(_Section):
         return {"implementation": value} if isinstance(value, str) or value is False else value
 
 
-_PRESETS: dict[str, Any] = {"enum": ["off", *presets.names()]}
-
+_PRESETS: dict[str, Any] = {"enum": ["auto", "off", *presets.names()]}
 
 NEWEST = "@newest"
 """After a preset's name: take today's version, also in a dataset that was made with an earlier one."""
 
 
 def _checked_preset(name: str) -> str:
-    if name.removesuffix(NEWEST) not in _PRESETS["enum"]:
+    if name not in _PRESETS["enum"] and name.removesuffix(NEWEST) not in presets.names():
         raise ValueError(f"no preset is called {name!r}; there are: {', '.join(presets.names())}")
-    return name
+    return presets.NONE if name == "off" else name
 
 
 class Decision(_Section):
     name: str = Field(default="default", pattern=f"^{DECISION_NAME}$")
     """Name of the decision and its shards."""
-    preset: Annotated[str, Off, AfterValidator(_checked_preset)] = Field(default="off", json_schema_extra=_PRESETS)
-    """Ready-made rules, such as `clean`. A rule in `rules` replaces the preset's on the same score."""
+    preset: Annotated[str, Off, AfterValidator(_checked_preset)] = Field(default="auto", json_schema_extra=_PRESETS)
+    """Ready-made rules. `auto`: the dataset's; for a new one `clean`. `none` or `off`: no rules but your own."""
     rules: dict[str, dict[str, Any]] = Field(default_factory=dict)
-    """Filters, by score or column; see `clipmill decide --help`. Nothing is dropped without a rule.
+    """Filters, by score or column; see `clipmill decide --help`. They add to the preset's, and replace its rule on
+    the same score. Without this key and a preset, a dataset keeps the rules that it has.
     `overlays: mask`, here or beside `crop`, keeps clips whose overlays cannot be cropped, with a loss mask."""
     crop: Annotated[Literal["off", "auto"] | None, Off] = None
     """`auto`: filter and export without bars, logos, subtitles, repeated frames and flawed ends. `off` unless a preset
@@ -262,8 +262,8 @@ class Decision(_Section):
 
     @property
     def preset_name(self) -> str:
-        """`preset` without `NEWEST`."""
-        return self.preset.removesuffix(NEWEST)
+        """The preset whose rules this decision has. `auto` has none until `with_preset` has replaced it."""
+        return presets.NONE if self.preset == "auto" else self.preset.removesuffix(NEWEST)
 
     @model_validator(mode="before")
     @classmethod

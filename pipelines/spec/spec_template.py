@@ -74,9 +74,10 @@ on_error: drop            # or keep: what happens to a clip that could not be sc
 
 decision:                 # which clips go into the shards; can be changed later without scoring again
   name: default           # what the decision and its shards are called
-  preset: "off"           # ready-made rules: clean crops bars and logos, and drops flawed clips and copies
-  rules: {}               # filters, e.g. {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.07}}
-  crop: null              # auto: judge and export clips without bars, logos, subtitles and repeated frames
+  preset: auto            # the dataset's; for a new one clean, which crops bars and logos, and drops flawed clips and
+                          # copies. none keeps every clip
+  rules: {}               # more filters, e.g. {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.07}}
+  crop: null              # as the preset says. auto: remove bars, logos, subtitles and repeated frames; or off
 
 shards:
   write: true             # pack the clips that the decision keeps into WebDataset shards

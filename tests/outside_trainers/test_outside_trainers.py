@@ -53,7 +53,7 @@ def dataset(tmp_path_factory):
             options = ["-vf", f"{video.filters},setsar=1", *video.audio.split(), "-preset", "ultrafast"]
             subprocess.run(["ffmpeg", "-v", "error", "-i", film("bigbuckbunny.mp4"), *options, path], check=True)
             rows.writerow([path, video.caption])
-    clips = clipmill.curate(folder / "list.csv", folder / "out", scores={"text": "off", "motion": "off"})
+    clips = clipmill.curate(folder / "list.csv", folder / "out", preset="none", scores={"text": "off", "motion": "off"})
     assert len(clips.decision("default")) == len(VIDEOS)
     return Dataset(folder / "out")
 

@@ -98,7 +98,11 @@ def add_audio(video: Path) -> None:
 
 def curate(place: Path, name: str, inputs: list[str], rules: dict[str, Any]) -> Path:
     spec = {"input": {"uris": [str(place / each) for each in inputs]}, "output": str(place / name)}
-    spec |= {"clips": {"min": "1 s", "max": "2 s"}, "scores": {"text": "off"}, "decision": {"rules": rules}}
+    spec |= {
+        "clips": {"min": "1 s", "max": "2 s"},
+        "scores": {"text": "off"},
+        "decision": {"preset": "none", "rules": rules},
+    }
     spec |= {"cuts": {"detector": "content"}}  # the default takes these videos for fades
     (place / f"{name}.yaml").write_text(yaml.safe_dump(spec))
     run("curate", place / f"{name}.yaml")

@@ -78,6 +78,7 @@ def write_job(place: Path, name: str) -> Path:
         "output": str(place / name),
         "clips": {"min": "1 s"},
         "scores": {"text": "off"},
+        "decision": {"preset": "none"},
         "resources": {"round": 1},
     }
     path = place / f"{name}.yaml"

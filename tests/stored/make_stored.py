@@ -64,7 +64,12 @@ def draw_films(folder: Path) -> None:
 
 def make_dataset(place: Path) -> None:
     """A finished job, and a second decision about its clips."""
-    spec = {"input": {"uris": [str(place / "films")]}, "output": str(place / "dataset"), "clips": CLIPS}
+    spec = {
+        "input": {"uris": [str(place / "films")]},
+        "output": str(place / "dataset"),
+        "clips": CLIPS,
+        "decision": {"preset": "none"},
+    }
     spec |= {"scores": {"text": "ppocr"}, "models": {"profile": "offline"}}
     (place / "job.yaml").write_text(yaml.safe_dump(spec))
     clipmill("curate", place / "job.yaml")
@@ -82,7 +87,7 @@ def edit_a_dataset(place: Path) -> None:
         frames = np.concatenate([moving_square(20 + 2 * number + k, 40, 96, 160, dx=1 + k) for k in range(2)])
         (videos / f"{number}.mp4").write_bytes(encode(np.pad(frames, ((0, 0), bars, (0, 0), (0, 0))), rate=24))
         (videos / f"{number}.txt").write_text(f"square {number}")
-    spec = {"input": {"uris": [str(videos)]}, "output": str(out), "clips": CLIPS}
+    spec = {"input": {"uris": [str(videos)]}, "output": str(out), "clips": CLIPS, "decision": {"preset": "none"}}
     (place / "edited.yaml").write_text(yaml.safe_dump(spec))
     clipmill("curate", place / "edited.yaml")
     (place / "edited-rules.yaml").write_text(yaml.safe_dump(CROPPED))
@@ -107,7 +112,12 @@ def stop_a_job(place: Path) -> None:
         if progress.sources_done == 1 and progress.clips > len(FILMS["one-shot.mp4"]):
             raise KeyboardInterrupt
 
-    spec = {"input": {"uris": [str(place / "films")]}, "output": str(place / "stopped"), "clips": CLIPS}
+    spec = {
+        "input": {"uris": [str(place / "films")]},
+        "output": str(place / "stopped"),
+        "clips": CLIPS,
+        "decision": {"preset": "none"},
+    }
     spec |= {"scores": {"text": "off"}, "resources": {"round": 1}}
     try:
         curate(parse_spec(spec, "spec"), show=interrupt)

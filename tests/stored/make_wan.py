@@ -58,7 +58,7 @@ def make_dataset(place: Path) -> None:
         (videos / f"{seed}.mp4").write_bytes(encode(frames, rate, rotation=90 if seed == 0 else 0))
         (videos / f"{seed}.txt").write_text(f"square {seed} moves")
     with in_process():
-        run("curate", videos, "-o", place / "dataset", "--set=clips.min=1s", "--set=scores.text=off")
+        run("curate", videos, "-o", place / "dataset", "--preset=none", "--set=clips.min=1s", "--set=scores.text=off")
 
 
 def write_run_file(place: Path, name: str, *options: object, data: Path | None = None) -> None:

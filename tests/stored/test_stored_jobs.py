@@ -32,6 +32,7 @@ def matrix(action: str) -> pytest.MarkDecorator:
         pytest.param(release, preset, marks=() if (action, release, preset) in ALWAYS else pytest.mark.long)
         for release in RELEASES
         for preset in presets.names()
+        if preset != presets.NONE
     ]
     return pytest.mark.parametrize(("release", "preset"), cases)
 
@@ -99,7 +100,7 @@ def test_videos_are_added_and_earlier_clips_are_not_dropped_for_newer_scores(pla
 @pytest.mark.parametrize("release", ["9e80cf6"])
 def test_a_job_file_that_already_has_the_newer_rules_is_run_with_a_warning(place: Path) -> None:
     out = place / "edited"
-    spec = with_preset(read_spec(str(out / "job.yaml")), "clean", print)
+    spec = with_preset(read_spec(str(out / "job.yaml")).with_decision(preset="clean"))
     (out / "job.yaml").write_text(spec.as_yaml())
     said = run("curate", out / "job.yaml")
     assert "left out, because no clip of this dataset has the score: overlay_left" in said

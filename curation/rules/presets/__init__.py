@@ -9,6 +9,9 @@ from curation.dataset.schema import BY_HAND
 from curation.rules.rules import Rule, Rules, RulesError
 from curation.rules.sampling_rules import BALANCE, SPLIT
 
+DEFAULT = "clean"
+"""The preset of a new job that names none."""
+NONE = "none"
 LATER_STAGES = ("paper", "finetune")
 """The presets of stages II and III. They add to the job's own decision, on which stage I trains."""
 

@@ -10,7 +10,7 @@ from pipelines.catalog.verdicts.decide import resolve, summary
 from pipelines.catalog.words.formatting import clip_count, count, repair_words
 
 
-def clean_preview(dataset: Dataset) -> list[str]:
+def clean_preview(dataset: Dataset, decision: str) -> list[str]:
     """Lines for a terminal; none where the preset's scores are not measured. Nothing is written."""
     scores = whole_scores(open_catalog(dataset))
     rules, _ = fitted("clean", scores)
@@ -27,6 +27,12 @@ def clean_preview(dataset: Dataset) -> list[str]:
         f"  drop    {count(dropped)} of {clip_count(scores.ungated)}" + f" ({reasons})" * bool(reasons),
         *[f"  repair  {repairs}"] * bool(repairs),
         *[f"Score the unscored clips first: clipmill score {shlex.quote(str(dataset))}"] * bool(drops["unscored"]),
-        f"Apply it: clipmill decide {shlex.quote(str(dataset))} --preset clean && "
-        f"clipmill export {shlex.quote(str(dataset))} --decision clean",
+        f"Apply it: {commands_for_preset(dataset, decision, 'clean')}",
     ]
+
+
+def commands_for_preset(dataset: Dataset, decision: str, preset: str) -> str:
+    """The commands that give a decision this preset's rules in place of its own, and bring its shards up to date."""
+    place = shlex.quote(str(dataset))
+    decide = f"clipmill decide {place} --preset {preset} --name {decision}"
+    return f"{decide} && clipmill export {place} --decision {decision}"

@@ -247,8 +247,12 @@ class PartRules:
 
 def _earliest_partitions_first(members: Sequence[Member]) -> list[Member]:
     """A job whose partitions were started on both sides of an upgrade keeps the preset that it began with."""
-    names = {member.spec.decision.preset for member in members}
-    if len(names) > 1 or names == {"off"} or any(member.spec.input.partition is None for member in members):
+    if any(member.spec.input.partition is None for member in members):
+        return list(members)
+    names = {member.spec.decision.preset_name for member in members}
+    if names == {presets.NONE, presets.DEFAULT}:
+        return sorted(members, key=lambda member: member.spec.decision.preset_name != presets.NONE)
+    if len(names) > 1:
         return list(members)
     (name,) = names
     versions = presets.versions(name)

@@ -13,12 +13,14 @@ from curation.dataset.schema import CONTENT_ID, SOURCES
 from curation.errors import NO_AUDIO
 from curation.fetch.member import file_name
 from curation.plural import plural
+from curation.rules import presets
 from curation.scorers.captions.caption_flaws import BAD_ANSWERS
 from curation.scoring.column import NON_FINITE
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.queries.preset_preview import commands_for_preset
 from pipelines.catalog.statistics.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
 from pipelines.catalog.verdicts.decide import judge
 from pipelines.catalog.words.filters import drops
@@ -49,6 +51,17 @@ def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
         f"Dropped {count(dropped)} of {clip_count(record['clips']['candidates'])}{overlap}:",
         *(f"  {count(each.clips):>6}  {each.words}" for each in found),
         f"See them, and keep or correct any: clipmill dashboard {shlex.quote(str(dataset))}",
+    ]
+
+
+def nothing_kept_lines(dataset: Dataset, decision: str) -> list[str]:
+    """The way out if the decision drops every clip."""
+    clips = read_decision(dataset, decision)["clips"]
+    if clips["kept"] or not clips["dropped"]:
+        return []
+    return [
+        "No clip is kept, so there is nothing to train on.",
+        f"To keep them all: {commands_for_preset(dataset, decision, presets.NONE)}",
     ]
 
 

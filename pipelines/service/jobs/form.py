@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 from curation.fetch.input_policy import Forbidden, InputPolicy
 from curation.lists.as_written import resolved
+from curation.rules import presets
 from pipelines.spec import json_schema, parse_spec
 from pipelines.spec.spec_template import sentences
 
@@ -76,12 +77,13 @@ SECTION_TITLES = {
     "resources.images": "Workers for image models",
     "resources.speech": "Workers for speech",
 }
-_PROPOSED = {"decision.preset": "clean"}
+_PROPOSED = {"decision.preset": presets.DEFAULT}
 _SET_BY_PRESET = ("decision.crop", "on_error")
 _HERE = {
     "input.uris": "Files, folders or lists of videos, such as a CSV, by their paths or URLs.",
     "output": "It names the job and its dataset. Use letters, digits, and - _ .",
-    "decision.preset": "clean crops bars and logos, and drops flawed clips and copies. You can change filters later.",
+    "decision.preset": "clean crops bars and logos, and drops flawed clips and copies. none keeps every clip. "
+    "You can change filters later.",
     "clips.min": "Shorter shots give no clip.",
     "clips.max": "Longer shots are split into several clips.",
     "clips.mode": "smart encodes only a clip's ends. keyframe encodes nothing, but loses footage. exact encodes all.",
@@ -213,6 +215,8 @@ def _of(schema: Mapping[str, Any], root: Mapping[str, Any], defaults: Any, path:
 
 
 def _field(path: str, part: Mapping[str, Any], default: Any, required: bool) -> Field:
+    if path == "decision.preset":
+        return Field(path, "choice", default, tuple(presets.names()))
     if "enum" in part or "const" in part:
         choices = tuple(str(each) for each in part.get("enum", [part.get("const")]))
         return Field(path, "choice", default, choices)

@@ -48,7 +48,7 @@ from pipelines.service.training.runs import (
 )
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import Scoring, named_scorers, resolve
-from pipelines.spec.presets import with_own_preset
+from pipelines.spec.presets import with_preset
 
 _TICK_S = 1.0
 
@@ -112,7 +112,7 @@ class Jobs(JobList):
         try:
             spec = parse_spec(data, "spec")
             name = job_name(spec.output, self.root)
-            spec = with_own_preset(spec.model_copy(update={"output": self.root.url(name)}))  # it reads the output
+            spec = with_preset(spec.model_copy(update={"output": self.root.url(name)}))  # it reads the output
         except SpecError as error:
             raise JobError(422, str(error), error.faults) from None
         self._check_free(name)

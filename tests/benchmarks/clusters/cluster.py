@@ -101,7 +101,11 @@ def run(folder: Path, times: list[tuple[float, float]], options: argparse.Namesp
         for number in range(options.sources):
             length = draw.lognormvariate(0, 1)
             file.write(f"{folder}/{number:08d}_{'_'.join(f'{length * s:.4f}' for s in draw.choice(times))}.mp4\n")
-    data = {"input": {"uris": [str(folder / "list.txt")]}, "output": str(folder / "out")}
+    data = {
+        "input": {"uris": [str(folder / "list.txt")]},
+        "output": str(folder / "out"),
+        "decision": {"preset": "none"},
+    }
     spec = parse_spec(data | {"scores": {"text": {"actors": options.text_actors or "auto"}}}, "benchmark")
     real, here, marks = Work.stages, psutil.Process(), {}
 

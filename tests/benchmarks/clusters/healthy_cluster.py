@@ -69,7 +69,14 @@ class Side:
         for process in (process for host in self._hosts for process in host.processes()):
             subprocess.run(["taskset", "-acp", str(core), str(process.pid)], capture_output=True)
         self._runs += 1
-        words = ["curate", self._shared / name, "-o", self._shared / f"out{self._runs}", "--address=auto"]
+        words = [
+            "curate",
+            self._shared / name,
+            "-o",
+            self._shared / f"out{self._runs}",
+            "--address=auto",
+            "--preset=none",
+        ]
         before, began = self._cpu_times(), time.monotonic()
         job, seen = self._hosts[0].start("taskset", "--cpu-list", core, *CLIPMILL, *words), dict(before)
         while job.poll() is None:

@@ -80,7 +80,10 @@ def work(path: Path, out: Path, answers: "SimpleQueue[str]") -> None:
         nonlocal began
         times[name], began = time.process_time() - began, time.process_time()
 
-    spec = parse_spec({"input": {"uris": [str(path)]}, "output": str(out), "scores": {"text": "off"}}, "benchmark")
+    spec = parse_spec(
+        {"input": {"uris": [str(path)]}, "output": str(out), "decision": {"preset": "none"}, "scores": {"text": "off"}},
+        "benchmark",
+    )
     dataset, named = prepare_as_long_list(spec)
     lap("list")
     found = survey(named, dataset)

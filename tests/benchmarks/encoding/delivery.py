@@ -73,7 +73,7 @@ def main() -> None:
     videos, work = options.videos.resolve(), options.work.resolve()
     dataset, exported = work / "dataset", work / "exported"
     if not dataset.exists():
-        of_command("curate", videos, "-o", dataset, "--set", "shards.write=false")
+        of_command("curate", videos, "-o", dataset, "--preset=none", "--set", "shards.write=false")
     repaired = clipmill.open(dataset).filter({"crop": "auto"})
     chosen = [clip.clip_id for clip in repaired if clip.delivery.is_cropped and clip.duration_s > 2.2][:CLIPS]
     others = [clip.clip_id for clip in repaired if clip.clip_id not in chosen]

@@ -91,7 +91,18 @@ def curate(video: Path, jobs: dict[Path, list[int]], program: str = _COMMAND) ->
     before = Times.now()
     running = [
         subprocess.Popen(
-            [sys.executable, "-c", program, "curate", video, "-o", out, "--set", f"resources.cpus={len(cores)}"],
+            [
+                sys.executable,
+                "-c",
+                program,
+                "curate",
+                video,
+                "-o",
+                out,
+                "--preset=none",
+                "--set",
+                f"resources.cpus={len(cores)}",
+            ],
             stdout=subprocess.DEVNULL,
             preexec_fn=partial(os.sched_setaffinity, 0, cores),
         )

@@ -53,6 +53,7 @@ _SHARDS_A_PROCESS = 4  # video2dataset starts a new process after five, which wo
 _SAME_WORK = ("clips.mode=keyframe", "scores.motion=only", "scores.versions.motion_coarse=1", "scores.text=off")
 _HEADER = ["job", "clock, s", "of it start, s", "CPU, decodes", "of it start", "delivered, s"]
 _HEADER += ["clock s an hour delivered, no start", "GB an hour delivered"]
+_NO_PRESET = "--set=decision.preset=off"
 _CLEAN, _HEADER_CROPS = ("--preset", "clean"), "--set=shards.header_crop=on"
 _DATASET_HEADER = ["job", "CPU, s", "peak memory, MB", "dataset, MB", "clips delivered", "luma PSNR, dB", "worst clip"]
 _DATASET_HEADER += ["samples a CPU second", "shards over the source's bytes for that time"]
@@ -79,10 +80,12 @@ def main() -> None:
     options = parser.parse_args()
     judged = bool(options.release or options.datasets)
     jobs: dict[str, Callable[[Path], Run]] = {
-        "clipmill curate": _ours,
+        "clipmill curate --preset none": partial(_ours, options=[_NO_PRESET]),
         "clipmill curate --preset clean": partial(_ours, options=_CLEAN, judged=judged),
         "clipmill curate --preset clean, header crops": partial(_ours, options=(*_CLEAN, _HEADER_CROPS), judged=judged),
-        "clipmill curate, video2dataset's work": partial(_ours, options=[f"--set={each}" for each in _SAME_WORK]),
+        "clipmill curate, video2dataset's work": partial(
+            _ours, options=[_NO_PRESET, *(f"--set={each}" for each in _SAME_WORK)]
+        ),
     }
     if options.release:
         jobs["the release, --preset clean"] = partial(_ours, options=_CLEAN, checkout=options.release, judged=True)

@@ -41,7 +41,7 @@ def main() -> None:
 def levels(folder: Path) -> None:
     """The audio scorer runs again on the job's clips: two whole jobs differ by more than it costs."""
     with tempfile.TemporaryDirectory() as out:
-        job = of_command("curate", folder, "-o", out, "--set", "resources.cpus=1")
+        job = of_command("curate", folder, "-o", out, "--preset=none", "--set", "resources.cpus=1")
         clips = [FinishedClip(dict(clip), clip.read_bytes(stored=True), b"") for clip in clipmill.open(out)]
     runner = in_this_process(Task(Levels(), Levels.columns, {}), Context(), {})
     with timed() as cost:

@@ -153,7 +153,12 @@ def main() -> None:
     make(chosen, options.work / "videos", options.copies, cycle(options.kinds))
     data = {"input": {"uris": [str(options.work / "videos")]}, "output": str(options.work / "dataset")}
     if not (options.work / "fingerprints-done").exists():
-        dataset = curate(parse_spec(data | {"scores": {"text": "off"}, "shards": {"write": False}}, "benchmark"))
+        dataset = curate(
+            parse_spec(
+                data | {"scores": {"text": "off"}, "shards": {"write": False}, "decision": {"preset": "none"}},
+                "benchmark",
+            )
+        )
         report_copies(rows := ranked_rows(dataset))
         report_damage(rows, list(videos.values()))
         (options.work / "fingerprints-done").touch()

@@ -7,7 +7,7 @@ results.md, results.json and samples.jpg. The same command resumes. It takes abo
 
 Sets. A fifth of the repositories is held out. The videos of the others give:
     pieces    4 s each, without shot detection
-    shots     the clips of `clipmill curate`, without filters or crops
+    shots     the clips of `clipmill curate --preset none`, without filters or crops
     curated   those that `--preset clean` keeps, as exported, without the static ones (`motion.coarse` under 0.1).
               The preset has no rule on motion, and the paper has.
 Every set is used whole, so `curated` pays for being smaller. All are squeezed to 32x24 at 4 fps.

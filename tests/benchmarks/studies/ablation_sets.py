@@ -56,7 +56,7 @@ def find_sources(folders: Sequence[Path], limit: int | None) -> dict[str, str]:
 def curate(sources: dict[str, str], dataset: Path) -> None:
     """One job, and the shards of the decisions `shots` and `curated`."""
     spec = dataset.with_suffix(".yaml")
-    spec.write_text(json.dumps({"input": {"uris": list(sources)}, "decision": {"name": "shots"}}))
+    spec.write_text(json.dumps({"input": {"uris": list(sources)}, "decision": {"name": "shots", "preset": "none"}}))
     _clipmill("curate", spec, "-o", dataset)
     rules = dataset.with_name("curated.yaml")
     rules.write_text(json.dumps(_CURATED))

@@ -91,6 +91,6 @@ def test_a_lost_field_shifts_no_later_frame(tmp_path, frames):
 
 
 def test_a_job_makes_a_clip_of_all_frames(tmp_path, frames):
-    clipmill.curate(write(tmp_path / "fields.ts", frames), tmp_path / "out", scores={"text": "off"})
+    clipmill.curate(write(tmp_path / "fields.ts", frames), tmp_path / "out", preset="none", scores={"text": "off"})
     (clip,) = clipmill.open(tmp_path / "out")
     assert (round(clip.duration_s * clip.rate_fps), clip.rate_fps) == (FRAMES, 25)

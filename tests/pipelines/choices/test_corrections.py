@@ -34,7 +34,7 @@ from tests.pipelines.job.in_process import in_process
 
 FPS, FRAMES, WIDTH, HEIGHT, HZ = 10, 60, 128, 96, 48000
 BITS, BAND_PX = 6, 4
-SPEC = {"clips": {"min": "1 s", "max": "2 s"}, "shards": {"write": False}}
+SPEC = {"preset": "none", "clips": {"min": "1 s", "max": "2 s"}, "shards": {"write": False}}
 LEFT_HALF, RIGHT_HALF = (0, 0, 0.5, 1), (0.5, 0, 1, 1)
 
 

@@ -77,7 +77,7 @@ def test_word_times_fit_a_spreadsheet():
 
 
 def test_an_edit_follows_split_join_and_trim(tmp_path):
-    spec = {"scores": {"text": "off", "motion": "off"}, "shards": {"write": False}}
+    spec = {"preset": "none", "scores": {"text": "off", "motion": "off"}, "shards": {"write": False}}
     with in_process():
         clips = clipmill.curate(video_with(MUSIC, tmp_path / "a.mp4", 4), tmp_path / "out", **spec)
     (clip,) = clips

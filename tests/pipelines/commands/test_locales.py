@@ -41,6 +41,6 @@ def test_a_job_under_an_ascii_locale_reads_names_and_captions_as_any_other(tmp_p
     video = tmp_path / "café.mp4"
     video.write_bytes(mp4((200, 30, 30), frames=30))
     (tmp_path / "list.csv").write_text("video,caption\ncafé.mp4,un café\n", "utf-8")
-    cheap = ["--set", "scores.text=off", "--set", "scores.motion=off"]
+    cheap = ["--preset=none", "--set", "scores.text=off", "--set", "scores.motion=off"]
     python("-m", "clipmill", "curate", tmp_path / "list.csv", "-o", tmp_path / "über", *cheap, **ASCII)
     assert [(clip.source_uri, clip.caption) for clip in clipmill.open(tmp_path / "über")] == [(str(video), "un café")]

@@ -3,11 +3,13 @@
 from pathlib import Path
 
 import pytest
+import yaml
 from click.testing import CliRunner
 
 from curation.rules import presets
-from pipelines.commands import curate, score, submit
+from pipelines.commands import curate, score, spec, submit
 from pipelines.spec import Spec
+from pipelines.spec.sections import Decision
 
 
 @pytest.fixture
@@ -37,6 +39,43 @@ def test_the_jobs_own_rule_replaces_the_presets(started: list[Spec], tmp_path: P
     assert started[0].decision.rules == {"motion.coarse": {"drop_lowest": "25%"}, "text_area": {"max": 0.5}}
 
 
+@pytest.mark.parametrize(
+    ("options", "preset"),
+    [("", "clean"), ("--partition 1/3", "clean"), ("--preset none", "none"), ("--set decision.preset=off", "none")],
+)
+def test_a_new_job_is_clean_unless_it_asks_for_no_preset(started: list[Spec], options: str, preset: str) -> None:
+    result = CliRunner().invoke(curate.command, f"videos --set decision.rules.height.min=240 {options}")
+    assert (result.exit_code, result.output) == (0, "")
+    decision, expected = started[0].decision, presets.read(preset)
+    assert (decision.preset, decision.crop) == (preset, expected.get("crop"))
+    assert decision.rules == {"height": {"min": 240}, **expected["rules"]}
+
+
+def test_the_template_is_clean(tmp_path: Path) -> None:
+    (tmp_path / "job.yaml").write_text(CliRunner().invoke(spec.command, "template").output)
+    rendered = yaml.safe_load(CliRunner().invoke(spec.command, ["render", str(tmp_path / "job.yaml")]).output)
+    assert rendered["decision"]["rules"] == presets.read("clean")["rules"]
+
+
+@pytest.mark.parametrize("preset", ["none", "clean", "offline"])
+def test_a_dataset_keeps_its_preset_and_rules_until_others_are_named(
+    started: list[Spec], tmp_path: Path, preset: str
+) -> None:
+    def decision(options: str) -> Decision:
+        assert CliRunner().invoke(curate.command, f"videos -o {tmp_path} {options}").exit_code == 0
+        return started[-1].decision
+
+    first = decision(f"--preset {preset} --set decision.rules.height.min=240 --set on_error=keep")
+    (tmp_path / "job.yaml").write_text(started[0].as_yaml())
+    for options in ("", "--add"):
+        again = decision(options)
+        assert (again, list(again.rules), started[-1].on_error) == (first, list(first.rules), "keep")
+    assert decision("--set decision.rules={}") == decision(f"--preset {preset}")
+    assert decision(f"--preset {preset}").rules.keys() == first.rules.keys() - {"height"}
+    assert decision("--preset none") == Decision(preset="none")
+    assert decision("--add --preset none") == Decision(preset="none", rules={"height": {"min": 240}})
+
+
 def test_an_unknown_preset_lists_the_known_ones() -> None:
     result = CliRunner().invoke(curate.command, "videos --preset papr")
     assert result.exit_code == 2
@@ -55,11 +94,13 @@ def test_a_spec_names_a_preset_and_the_option_replaces_it(started: list[Spec], t
     assert "decision.preset: no preset is called 'claen'" in CliRunner().invoke(curate.command, [str(path)]).stderr
 
 
-def test_submit_sends_the_presets_rules(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_submit_leaves_the_presets_rules_to_the_service_which_sees_the_dataset(monkeypatch: pytest.MonkeyPatch) -> None:
     sent: list[Spec] = []
     monkeypatch.setattr(submit.Client, "submit", lambda _, spec: sent.append(spec) or "job")
     assert CliRunner().invoke(submit.submit, "videos --preset clean").output == "job\n"
-    assert (sent[0].decision.preset, sent[0].decision.rules) == ("clean", presets.read("clean")["rules"])
+    assert CliRunner().invoke(submit.submit, "videos").output == "job\n"
+    assert [spec.decision.model_dump(exclude_unset=True) for spec in sent] == [{"preset": "clean"}, {}]
+    assert "skipping the rule on aesthetic" in CliRunner().invoke(submit.submit, "videos --preset paper").stderr
     assert CliRunner().invoke(submit.submit, "job --score --preset clean").exit_code == 2
 
 

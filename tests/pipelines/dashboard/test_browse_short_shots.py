@@ -19,7 +19,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     make_film(made / "two.mp4", [Shot("bikes.1", 30), Shot("bunny", 55)], size=(128, 72))
     scores = {"text": "off", "motion": "off"}
     with in_process():
-        clipmill.curate(made / "two.mp4", made / "template", scores=scores, shards={"write": False})
+        clipmill.curate(made / "two.mp4", made / "template", preset="none", scores=scores, shards={"write": False})
     return made
 
 

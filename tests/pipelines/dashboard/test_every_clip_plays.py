@@ -47,7 +47,7 @@ def clips(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, cli
     for name, options in VIDEOS.items():
         ffmpeg(f"-f lavfi -i testsrc2=s=160x90:r=10:d=2.4 {options}", videos / name)
     with in_process():
-        clipmill.curate(videos, root, progress=False, scores={"text": "off"})
+        clipmill.curate(videos, root, preset="none", progress=False, scores={"text": "off"})
     found = {Path(clip.source_uri).name: clip for clip in clipmill.open(root)}
     assert found.keys() == VIDEOS.keys()
     assert {clip.codec for clip in found.values()} == set(COPIED_CODECS)

@@ -88,7 +88,7 @@ def test_a_dataset_without_rectangles_says_how_to_get_them(tmp_path: Path) -> No
 def test_a_job_takes_crop_from_its_spec_or_preset_and_rescoring_keeps_the_saved_one(root: Path) -> None:
     data, dataset = {"input": {"uris": ["videos"]}, "shards": {"write": False}}, Dataset(root)
     plain, cropping = parse_spec(data, "job"), parse_spec(data | {"decision": {"crop": "auto"}}, "job")
-    assert with_preset(plain, "clean", print).decision.crop == "auto"
+    assert with_preset(plain).decision.crop == "auto"
     for spec in (cropping, plain):
         closing.decide(Job(spec, dataset, Progress(), lambda _: None, saved_rules(dataset, "default")))
         assert read_decision(dataset, "default")["repaired"] == {"cropped": 1, "trimmed": 0, "retimed": 1}
@@ -96,7 +96,7 @@ def test_a_job_takes_crop_from_its_spec_or_preset_and_rescoring_keeps_the_saved_
 
 @pytest.mark.filterwarnings("ignore:preset clean")
 def test_a_job_without_rules_is_told_what_clean_would_do(root: Path) -> None:
-    _, drop, repair, unscored, _ = clean_preview(Dataset(root))
+    _, drop, repair, unscored, _ = clean_preview(Dataset(root), "default")
     assert unscored.endswith(f"clipmill score {root}")
     assert f"{4 - len(open_clips(root).filter('clean'))} of 4 clips (crop_loss 1" in drop
     assert "1 clip cropped, 1 clip with repeated frames removed" in repair

@@ -30,7 +30,7 @@ def job(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Result]:
         ("hlg.mov", "s=96x160:r=25", f"{hlg} {X264}"),
     ):
         ffmpeg(f"-f lavfi -i testsrc2={source}:d=2.5 {options}", videos / name)
-    result = run("curate", videos, "-o", root, "--set", "scores.motion=off")
+    result = run("curate", videos, "-o", root, "--preset=none", "--set", "scores.motion=off")
     assert result.exit_code == 0, result.output
     return root, result
 

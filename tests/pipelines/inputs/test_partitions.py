@@ -175,7 +175,7 @@ def test_an_empty_partition_finishes_and_a_folder_keeps_its_partition(tmp_path: 
         "input": {"columns": ["stars"]},
         "scores": {"text": "off", "motion": "off"},
         "clips": {"min": "1 s"},
-        "decision": {"rules": {"stars": {"min": 3}}},
+        "decision": {"preset": "none", "rules": {"stars": {"min": 3}}},
         "progress": False,
     }
     with in_process():

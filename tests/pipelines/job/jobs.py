@@ -26,9 +26,10 @@ def write_short_films(folder: Path, number: int) -> Path:
 
 
 def job(folder: Path | str, out: Path | str, **changes: Any) -> Spec:
-    """Clips of one to four seconds and their motion, no text."""
+    """Clips of one to four seconds and their motion, no text. No preset: it would drop many tiny clips."""
     data: dict[str, Any] = {"input": {"uris": [str(folder)]}, "output": str(out), "scores": {"text": "off"}}
-    return parse_spec(data | {"clips": {"min": "1 s", "max": "4 s"}} | changes, "test")
+    data |= {"clips": {"min": "1 s", "max": "4 s"}} | changes
+    return parse_spec(data | {"decision": {"preset": "none", **data.get("decision", {})}}, "test")
 
 
 def rows(dataset: Dataset) -> dict[str, dict[str, Any]]:

@@ -18,7 +18,7 @@ from tests.pipelines.job.jobs import write_short_films
 
 pytestmark = pytest.mark.usefixtures("without_reports")
 
-SETTINGS = "--set scores.text=off --set scores.motion=off --set clips.min=1s"  # by default the videos are too short
+SETTINGS = "--preset none --set scores.text=off --set scores.motion=off --set clips.min=1s"  # the videos are short
 
 
 @pytest.fixture
@@ -56,7 +56,7 @@ def test_inputs_are_added_with_the_datasets_settings(curated: list[str]) -> None
 
 
 def test_from_python(curated: list[str]) -> None:
-    settings = {"scores": {"text": "off", "motion": "off"}, "clips": {"min": "1 s"}}
+    settings = {"preset": "none", "scores": {"text": "off", "motion": "off"}, "clips": {"min": "1 s"}}
     clipmill.curate("a", "out", progress=False, **settings)
     assert len(clipmill.curate(["b", Path("c")], "out", add=True, progress=False, resources={"attempts": 1})) == 3
     assert curated == ["a.mp4", "b.mp4", "c.mp4"]

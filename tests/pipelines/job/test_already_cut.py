@@ -21,7 +21,9 @@ def video(tmp_path_factory):
 def curate(*arguments):
     settings = ["scores.text=off", "shards.write=false", "clips.min=1s", "cuts.min_confidence=0.9999"]
     with in_process():
-        result = CliRunner().invoke(main, ["curate", *map(str, arguments), *(f"--set={each}" for each in settings)])
+        result = CliRunner().invoke(
+            main, ["curate", "--preset=none", *map(str, arguments), *(f"--set={each}" for each in settings)]
+        )
     assert result.exit_code == 0, result.output
     return result.output
 
@@ -57,7 +59,7 @@ def test_a_video_stays_whole_and_its_continuity_is_measured(video, tmp_path, rou
 def test_scores_that_are_added_later_trim_nothing_either(video, tmp_path):
     out = str(tmp_path / "out")
     settings = ["cuts.detector=off", "scores.motion=off", "shards.write=false", "clips.min=1s"]
-    first = ["curate", str(video), "-o", out, *(f"--set={each}" for each in settings)]
+    first = ["curate", "--preset=none", str(video), "-o", out, *(f"--set={each}" for each in settings)]
     for command in (first, ["score", out, "--set=scores.motion=coarse"]):
         with in_process():
             result = CliRunner().invoke(main, command)

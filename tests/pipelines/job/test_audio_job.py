@@ -13,7 +13,7 @@ from pipelines.job.status.summary import failed_scores
 from tests.media.sounds import MUSIC, SENTENCES, SILENCE, speech, video_with
 from tests.pipelines.job.in_process import in_process
 
-SPEC = {"scores": {"text": "off"}, "shards": {"write": False}, "progress": False}
+SPEC = {"preset": "none", "scores": {"text": "off"}, "shards": {"write": False}, "progress": False}
 NEW = ("loudness", "silence", "clipping", "speech", "transcript", "manual_", "correction")
 
 

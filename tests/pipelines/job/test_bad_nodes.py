@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 VIDEOS = 8
 SHORT, WITH_LONG = "0*.mp4", "*.mp4"
-OPTIONS = ["--set", "scores.text=off", "--set", "clips.min=1 s", "--set", "clips.max=4 s"]
+OPTIONS = ["--preset=none", "--set", "scores.text=off", "--set", "clips.min=1 s", "--set", "clips.max=4 s"]
 HUB = os.environ.get("HF_HOME", str(Path.home() / ".cache/huggingface"))
 SCORER = '''
 import os, time, clipmill

@@ -26,7 +26,7 @@ from tests.pipelines.job.test_cropped_scores import write_video
 from tests.stored.test_stored_jobs import run
 
 BEST = {"copies": {"keep": "best"}}
-JOB = {"clips": {"min": "1 s"}, "scores": {"text": "off"}, "shards": {"write": False}}
+JOB = {"preset": "none", "clips": {"min": "1 s"}, "scores": {"text": "off"}, "shards": {"write": False}}
 COPIES = {
     "original": ("null", 18),
     "mirrored": ("hflip", 28),

@@ -20,7 +20,7 @@ from tests.chat_server import MODEL, ChatServer, serving
 from tests.media import film_frames
 from tests.pipelines.job.in_process import in_process
 
-SMALL = {"clips": {"min": "1 s", "max": "4 s"}, "shards": {"write": False}}
+SMALL = {"preset": "none", "clips": {"min": "1 s", "max": "4 s"}, "shards": {"write": False}}
 CROPS = {"decision": {"crop": "auto"}}
 BAR_PX = 120
 

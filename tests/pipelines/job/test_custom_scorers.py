@@ -35,7 +35,9 @@ def videos(tmp_path_factory):
 def curate(videos, tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "path", sys.path[:])
     with in_process():
-        yield lambda *scorers, **spec: clipmill.curate(videos, tmp_path / "out", scorers=scorers, **SMALL | spec)
+        yield lambda *scorers, **spec: clipmill.curate(
+            videos, tmp_path / "out", scorers=scorers, preset="none", **SMALL | spec
+        )
 
 
 def column(clips, name):
@@ -235,7 +237,7 @@ def test_the_service_takes_only_what_its_operator_offers(curate, videos, project
     ray, policy = FakeRay(), InputPolicy.of([str(videos)])
     jobs, spec = (
         Jobs(str(project / "data"), ray, policy, scorers=["mine:light"]),
-        SMALL | {"input": {"uris": [str(videos)]}},
+        SMALL | {"input": {"uris": [str(videos)]}, "decision": {"preset": "none"}},
     )
     with pytest.raises(JobError, match="mine:broken is not offered"):
         jobs.submit(spec | {"output": "a", "scorers": ["mine:broken"]}, "local")
@@ -259,5 +261,5 @@ def test_a_scorer_reaches_workers_that_do_not_have_its_files(videos, project):
     light = imported("mine:light")
     for path in project.glob("*.py"):
         path.unlink()
-    clips = clipmill.curate(videos, project / "out", scorers=[light], **SMALL)
+    clips = clipmill.curate(videos, project / "out", scorers=[light], preset="none", **SMALL)
     assert all(30 < value < 220 for value in column(clips, "light"))

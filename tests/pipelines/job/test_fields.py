@@ -19,7 +19,7 @@ from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 
-SETTINGS = {"scores": {"motion": "off", "text": "off"}, "shards": {"write": False}}
+SETTINGS = {"decision": {"preset": "none"}, "scores": {"motion": "off", "text": "off"}, "shards": {"write": False}}
 
 
 @pytest.fixture(scope="module")

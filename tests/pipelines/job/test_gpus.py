@@ -117,7 +117,7 @@ nodes, small = Cluster(), {"object_store_memory": 100 << 20, "dashboard_agent_li
 with no_usage_requests():
     nodes.add_node(num_cpus=2, num_gpus=0, include_dashboard=False, **small)
     nodes.add_node(num_cpus=1, num_gpus=1, **small)
-job = dict(scorers=[Card], address=nodes.address, clips={"min": "1 s"}, scores={"text": "off"})
+job = dict(preset="none", scorers=[Card], address=nodes.address, clips={"min": "1 s"}, scores={"text": "off"})
 for name, gpus in (("auto", "auto"), ("asked", 1)):
     try:
         clipmill.curate("videos", name, resources={"scorers": {"card": {"gpus": gpus}}}, **job)

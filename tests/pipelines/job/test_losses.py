@@ -33,7 +33,7 @@ def test_the_summary_names_a_video_that_lost_one_clip_to_an_error(videos, tmp_pa
         return finish(job, *arguments)
 
     monkeypatch.setattr(Job, "finish", fail_first)
-    options = ["-o", str(tmp_path / "out"), "--set=clips={min: 1 s, max: 2 s}"]
+    options = ["-o", str(tmp_path / "out"), "--preset=none", "--set=clips={min: 1 s, max: 2 s}"]
     said = CliRunner().invoke(main, ["curate", str(videos), *options]).output
     assert "1 video lost footage to an error:\n  a.mp4: 2.0 s (missing_frames)" in said
 
@@ -44,7 +44,7 @@ def test_the_command_that_an_export_names_captions_only_the_kept_clips_in_steps(
     with serving(ChatServer()) as server:
         models = {"roles": {"caption_short": "chat"}, "chat": {"base_url": server.url, "model": MODEL}}
         spec = {"clips": {"min": "0.2 s", "max": "0.5 s"}, "scores": {"expensive": "kept"}, "models": models}
-        clipmill.curate(videos, out, decision={"rules": {"start_s": {"max": 0}}}, **spec)
+        clipmill.curate(videos, out, preset="none", decision={"rules": {"start_s": {"max": 0}}}, **spec)
         clips = clipmill.open(out)
         clips[1:7].keep()
         command = caption_command(Dataset(out), "default")

@@ -29,7 +29,9 @@ class TwoNodes:
     def curate(self, out: Path) -> Command:
         """Start a job on the head. It runs in rounds, so both nodes still work when the first clips are stored."""
         changes = [f"--set={each}" for each in _SETTINGS]
-        return self.head.start("clipmill", "curate", self.videos, "-o", out, "--address", "auto", *changes)
+        return self.head.start(
+            "clipmill", "curate", self.videos, "-o", out, "--address", "auto", "--preset=none", *changes
+        )
 
     def wait_for_work(self, out: Path, job: Command) -> None:
         """Wait until the worker has an actor, and something is in the dataset."""

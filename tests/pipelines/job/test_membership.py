@@ -141,7 +141,7 @@ with no_usage_requests():
     nodes.add_node(num_cpus=3, **small())
     del os.environ["IS_BAD"]
 try:
-    job = dict(scorers=[Fussy], address=nodes.address, clips={"min": "1 s"}, scores={"text": "off"})
+    job = dict(preset="none", scorers=[Fussy], address=nodes.address, clips={"min": "1 s"}, scores={"text": "off"})
     print(clipmill.curate("videos", "out", **job).to_arrow().select(["fussy", "fussy_error"]).to_pylist())
     with cluster(nodes.address):
         answer, segment = ray.remote(num_returns=2)(lambda: 1 / 0).remote()  # as a step that has lost its input

@@ -144,6 +144,7 @@ def test_every_panel_of_the_dashboard_finds_a_jobs_numbers(
     watcher.start()
     resources = {"source_actors": 1, "source_cpus": 0.5}
     spec = {"input": {"uris": [str(films)]}, "output": str(tmp_path / "out"), "resources": resources}
+    spec["decision"] = {"preset": "none"}
     dataset = curate(parse_spec(spec | {"scores": {"text": "off"}, "clips": {"min": "1 s", "max": "4 s"}}, "test"))
     watcher.join()
     assert waiting.keys() == {"source", "held", "writer", "GPUs", "videos"}

@@ -73,7 +73,7 @@ def films(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def job(films: list[Path], out: Path, models: dict[str, Any], text: str) -> Spec:
     data: dict[str, Any] = {"input": {"uris": [str(path) for path in films]}, "output": str(out), "models": models}
-    data |= {"scores": {"text": text}, "clips": {"min": "0.5 s", "max": "2 s"}}
+    data |= {"scores": {"text": text}, "clips": {"min": "0.5 s", "max": "2 s"}, "decision": {"preset": "none"}}
     return parse_spec(data, "test")
 
 

@@ -19,7 +19,7 @@ def run(*arguments):
 def test_the_other_scores_can_be_added_later(tmp_path):
     video, out = tmp_path / "a.mp4", tmp_path / "out"
     make_film(video, [Shot("bunny", 75)], [], size=(256, 144), gop=12)
-    curate = ("curate", video, "--set=scores.text=off", "-o")
+    curate = ("curate", video, "--preset=none", "--set=scores.text=off", "-o")
     assert run(*curate, out, "--set=scores.motion=only").exit_code == run(*curate, tmp_path / "all").exit_code == 0
     (clip,), (whole,) = clipmill.open(out), clipmill.open(tmp_path / "all")
     assert (clip["motion_coarse"], clip["camera"]) == (whole["motion_coarse"], whole["camera"])

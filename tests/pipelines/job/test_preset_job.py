@@ -1,6 +1,8 @@
-"""A real job with a preset in its spec: copies, the preset's name, and manual choices through later runs."""
+"""Real jobs with the default preset: copies, advice, the preset's name, and manual choices through later runs."""
 
 import json
+import re
+import shlex
 import subprocess
 
 import pytest
@@ -9,6 +11,7 @@ from click.testing import CliRunner
 import clipmill
 from pipelines.commands.main import main
 from tests.media import Shot, make_film
+from tests.pipelines.job.in_process import in_process
 
 
 def run(*arguments, code=0):
@@ -25,7 +28,7 @@ def test_clean_keeps_the_best_copy_and_later_runs_keep_manual_choices(tmp_path, 
     make_film(videos / "b.mp4", [Shot("bikes.2", 60)], size=(432, 240))
     worse = ["-s", "324x180", "-sws_flags", "bilinear", "-crf", "26"]
     subprocess.run(["ffmpeg", "-v", "error", "-i", videos / "b.mp4", *worse, videos / "a.mp4"], check=True)
-    job = {"decision": {"preset": "clean", "rules": {"sharpness": {"min": 0}}}, "progress": False}
+    job = {"decision": {"rules": {"sharpness": {"min": 0}}}, "progress": False}
     clips = clipmill.curate(videos, out, **job)
     kept = clipmill.open(out, "clean")
     assert [clip.height for clip in kept] == [240]
@@ -45,3 +48,31 @@ def test_clean_keeps_the_best_copy_and_later_runs_keep_manual_choices(tmp_path, 
     assert kept.record["rules"].keys() >= {"height", "copies"}
     clips.decide({"height": {"min": 1}})
     assert "no decision called 'clean'" in run("export", out, "--decision", "clean", code=2)
+
+
+def test_the_summarys_advice_changes_the_jobs_own_decision_and_its_shards(tmp_path):
+    video, out = tmp_path / "black.mp4", tmp_path / "my out"
+    subprocess.run(["ffmpeg", "-v", "error", "-f", "lavfi", "-i", "color=black:128x72:d=2.2", video], check=True)
+
+    def curate():
+        with in_process():
+            return run("curate", video, "-o", out)
+
+    def follow(advice, summary):
+        for command in re.search(f"{advice}: (.*)", summary)[1].split(" && "):
+            run(*shlex.split(command)[1:])
+
+    def delivered():
+        return len(clipmill.open(out, "default")), len(list(out.glob("shards/default/*.tar")))
+
+    said = curate()
+    assert re.search(r"Dropped 1 of 1 clip.*black.*No clip is kept", said, re.DOTALL)
+    assert delivered() == (0, 0)
+    with in_process(), pytest.warns(UserWarning, match="No clip is kept"):
+        clipmill.curate(video, out, progress=False)
+    follow("To keep them all", said)
+    assert delivered() == (1, 1)
+    said = curate()
+    assert delivered() == (1, 1)
+    follow("Apply it", said)
+    assert delivered() == (0, 0)

@@ -30,7 +30,9 @@ def films(tmp_path: Path) -> Path:
 def job(folder: Path, out: Path, timeout: str = "8 s") -> Spec:
     data = {"input": {"uris": [str(folder)]}, "output": str(out), "scores": {"text": "off"}}
     resources = {"attempts": 2, "timeout": timeout, "memory": "500 MB"}
-    return parse_spec(data | {"resources": resources, "shards": {"write": False}}, "test")
+    return parse_spec(
+        data | {"resources": resources, "shards": {"write": False}, "decision": {"preset": "none"}}, "test"
+    )
 
 
 def test_sources_that_kill_or_hang_their_process_cost_only_themselves(

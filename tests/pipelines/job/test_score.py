@@ -45,7 +45,7 @@ ON = MOTION | {"models": {"roles": {"similarity": "clip_vit_b32_openai", "aesthe
 
 def job(out: Path, **changes: Any) -> Spec:
     data = {"input": {"uris": [str(small_bikes()), str(film("carphone_pristine.mp4"))]}, "output": str(out)}
-    return parse_spec(data | {"clips": {"min": "1 s", "max": "4 s"}} | changes, "test")
+    return parse_spec(data | {"clips": {"min": "1 s", "max": "4 s"}, "decision": {"preset": "none"}} | changes, "test")
 
 
 @pytest.fixture

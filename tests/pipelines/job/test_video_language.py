@@ -15,7 +15,7 @@ from tests.media.sounds import SENTENCES, speech, video_with
 from tests.pipelines.job.in_process import in_process
 
 CYRILLIC, LATIN, CROATIAN = ("добар дан", "sr"), ("dobar dan svima", "sr"), ("dobar dan svima", "hr")
-SPEC = {"scores": {"text": "off"}, "shards": {"write": False}, "clips": {"min": "1 s", "max": "3 s"}}
+SPEC = {"preset": "none", "scores": {"text": "off"}, "shards": {"write": False}, "clips": {"min": "1 s", "max": "3 s"}}
 MODELS = {"roles": {"transcript": "whisper_base"}}
 
 

@@ -49,7 +49,7 @@ def busy(monkeypatch: pytest.MonkeyPatch) -> Busy:
 def spec(tmp_path: Path) -> Spec:
     (tmp_path / "a.mp4").write_bytes(encode(moving_square(1, 48), rate=24))
     data = {"input": {"uris": [str(tmp_path / "a.mp4")]}, "output": str(tmp_path / "out"), "clips": {"min": "1 s"}}
-    return parse_spec(data | {"scores": {"text": "off"}}, "spec")
+    return parse_spec(data | {"scores": {"text": "off"}, "decision": {"preset": "none"}}, "spec")
 
 
 def test_a_small_job_runs_on_local_processes_after_one_attempt(busy: Busy, spec: Spec) -> None:

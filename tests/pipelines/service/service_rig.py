@@ -136,7 +136,9 @@ class Rig:
         """Submit a job on the films, through the command line."""
         data: dict[str, Any] = {"input": {"uris": [str(self.films)]}, "output": name, "scores": {"text": "off"}}
         path = self.folder / f"{name}.yaml"
-        path.write_text(yaml.safe_dump(data | {"clips": {"min": "1 s", "max": "4 s"}} | changes))
+        path.write_text(
+            yaml.safe_dump(data | {"clips": {"min": "1 s", "max": "4 s"}, "decision": {"preset": "none"}} | changes)
+        )
         command = [
             sys.executable,
             "-m",

@@ -24,7 +24,7 @@ from tests.pipelines.service.stepped_service import Service, refused
 from tests.pipelines.service.test_service_https import clipmill as command
 from tests.synthetic import mp4
 
-SPEC = {"scores": {"text": "off", "motion": "off"}, "clips": {"min": "0.5 s"}}
+SPEC = {"decision": {"preset": "none"}, "scores": {"text": "off", "motion": "off"}, "clips": {"min": "0.5 s"}}
 RED, BLUE = mp4((200, 30, 30), frames=14), mp4((30, 30, 200), frames=15)
 
 

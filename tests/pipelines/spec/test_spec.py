@@ -15,6 +15,7 @@ from pipelines.commands.curate import resolve
 from pipelines.commands.main import main
 from pipelines.commands.spec import command
 from pipelines.spec import Spec, SpecError, parse_spec
+from pipelines.spec.presets import with_preset
 from pipelines.spec.spec_template import TEMPLATE
 
 pytestmark = pytest.mark.quick
@@ -249,7 +250,9 @@ def test_validate_render_and_schema(tmp_path: Path) -> None:
         assert result.output.startswith(f"clipmill: {path}: ")
         assert result.output.count("\n") == 1
     rendered = runner.invoke(command, ["render", str(good)]).output
-    assert parse_spec(yaml.safe_load(rendered), "rendered") == parse_spec({"input": {"uris": ["films"]}}, "x")
+    assert parse_spec(yaml.safe_load(rendered), "rendered") == with_preset(
+        parse_spec({"input": {"uris": ["films"]}}, "x")
+    )
     schema = yaml.safe_load(runner.invoke(command, ["schema"]).output)
     assert schema["properties"].keys() == Spec.model_fields.keys()
     assert schema["additionalProperties"] is False

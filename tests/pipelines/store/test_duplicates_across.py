@@ -208,7 +208,9 @@ def test_a_default_job_finds_rescaled_and_letterboxed_copies(tmp_path: Path) -> 
                 out.mux(stream.encode(frame))
     data = {"input": {"uris": [str(tmp_path / "videos")]}, "output": str(tmp_path / "out"), "scores": {"text": "off"}}
     with in_process():
-        dataset = curate(parse_spec(data | {"decision": {"rules": {"near_duplicate": {"max": 0.93}}}}, "test"))
+        dataset = curate(
+            parse_spec(data | {"decision": {"preset": "none", "rules": {"near_duplicate": {"max": 0.93}}}}, "test")
+        )
     rows = {Path(row["source_uri"]).stem: row for row in dataset.clips().to_pylist()}
     original = rows["original"]["clip_id"]
     found = {name: row["duplicate_of"] for name, row in rows.items()}

@@ -61,7 +61,17 @@ def test_a_job_has_its_clips_captioned_by_a_real_model(url: str, tmp_path: Path)
     make_film(tmp_path / "film.mp4", [Shot("bunny", 60), Shot("bikes.1", 60)], [Join("hard", 0)])
     chat = {"base_url": url, "model": MODEL, "frames": 2, "tokens": 60, "timeout": "10min"}
     sets = [f"--set=models.chat.{key}={value}" for key, value in chat.items()]
-    command = [sys.executable, "-m", "pipelines.commands.main", "curate", "film.mp4", "-o", "out", *sets]
+    command = [
+        sys.executable,
+        "-m",
+        "pipelines.commands.main",
+        "curate",
+        "film.mp4",
+        "-o",
+        "out",
+        "--preset=none",
+        *sets,
+    ]
     subprocess.run([*command, "--set=models.roles.caption_short=chat"], cwd=tmp_path, check=True)
     clips = sorted(Dataset(tmp_path / "out").clips().to_pylist(), key=lambda clip: clip["start_s"])
     assert len(clips) == 2
