@@ -288,9 +288,9 @@ def _load(path: Path, dtype: Any) -> tuple[Any, Any]:
     logging.disable_progress_bar()
     try:
         model, report = AutoModelForCausalLM.from_pretrained(
-            path, dtype=dtype, output_loading_info=True, local_files_only=True
+            path, dtype=dtype, output_loading_info=True, local_files_only=True, trust_remote_code=False
         )
-        tokenizer = AutoTokenizer.from_pretrained(path, local_files_only=True)
+        tokenizer = AutoTokenizer.from_pretrained(path, local_files_only=True, trust_remote_code=False)
     except (OSError, ValueError, RuntimeError, ImportError) as error:
         raise WeightsUnavailable(f"{path} is not a language model: {str(error).splitlines()[0]}") from error
     refuse_missing(report, path)

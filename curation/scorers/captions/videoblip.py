@@ -150,8 +150,8 @@ def _load(folder: Path, dtype: Any) -> tuple[Any, Any, Any]:
         model, report = Blip2ForConditionalGeneration.from_pretrained(
             folder, dtype=dtype, local_files_only=True, output_loading_info=True
         )
-        tokenizer = AutoTokenizer.from_pretrained(folder, local_files_only=True)
-        processor = AutoImageProcessor.from_pretrained(folder, local_files_only=True)
+        tokenizer = AutoTokenizer.from_pretrained(folder, local_files_only=True, trust_remote_code=False)
+        processor = AutoImageProcessor.from_pretrained(folder, local_files_only=True, trust_remote_code=False)
     except (OSError, ValueError, RuntimeError) as error:
         raise WeightsUnavailable(f"{folder} is not a VideoBLIP checkpoint: {str(error).splitlines()[0]}") from error
     refuse_missing(report, folder)

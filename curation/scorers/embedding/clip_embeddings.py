@@ -13,6 +13,8 @@ folder in the layout of the hub: `open_clip_config.json` beside `open_clip_model
 `open_clip_pytorch_model.bin`.
 """
 
+import json
+import pickle
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -24,6 +26,7 @@ from curation.scorers.embedding.frame_size import check_size
 from curation.scoring.batching import Batches
 from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
+from curation.weights.torch_file import read_torchscript
 
 
 class ClipSimilarity:
@@ -152,39 +155,25 @@ def load_open_clip(path: Path, architecture: str) -> tuple[Any, Any]:
         path = found[0] if found else path
     if path.is_dir():
         try:
+            config = json.loads((path / "open_clip_config.json").read_bytes())
+            if "trust_remote_code" in json.dumps(config):  # open_clip would hand it to the tokenizer
+                raise WeightsUnavailable(f"{path} asks to run its own code (trust_remote_code); use another model")
             with Unfilled():
                 model = open_clip.create_model(f"local-dir:{path}", require_pretrained=True)
-        except (RuntimeError, FileNotFoundError, KeyError) as error:
+        except (RuntimeError, FileNotFoundError, KeyError, json.JSONDecodeError) as error:
             raise WeightsUnavailable(f"{path} is not a model folder of open_clip: {error}") from error
         return model.eval(), open_clip.get_tokenizer(f"local-dir:{path}")
-    if _is_torchscript(path) and not hasattr(torch.jit, "load"):
-        raise WeightsUnavailable(
-            f"{path} is a TorchScript archive, which torch {torch.__version__} cannot read. Delete the file or stop "
-            "naming it, and `clipmill models pull` fetches the same weights as safetensors; or install torch<2.16"
-        )
     with Unfilled():  # `pretrained_text` would look for a hub
         model = open_clip.create_model(architecture, load_weights=False, pretrained_text=False)
     try:
-        if _is_torchscript(path):
-            state = torch.jit.load(str(path), map_location="cpu").state_dict()
-            for key in ("input_resolution", "context_length", "vocab_size"):
-                state.pop(key, None)
-            model.load_state_dict({key: value.float() for key, value in state.items()})
+        if arrays := read_torchscript(path):
+            model.load_state_dict({key: torch.from_numpy(arrays[key]).float() for key in model.state_dict()})
         else:
             open_clip.load_checkpoint(model, str(path), weights_only=True)
-    except (RuntimeError, KeyError, AssertionError) as error:
+    except (RuntimeError, KeyError, AssertionError, pickle.UnpicklingError) as error:
         first = str(error).strip().splitlines()[0]
         raise WeightsUnavailable(f"{path} does not hold the weights of open_clip's {architecture}: {first}") from error
     return model.eval(), open_clip.get_tokenizer(architecture)
-
-
-def _is_torchscript(path: Path) -> bool:
-    import zipfile
-
-    if not zipfile.is_zipfile(path):
-        return False
-    with zipfile.ZipFile(path) as archive:
-        return any(name.endswith("constants.pkl") for name in archive.namelist())
 
 
 def _text_width(model: Any) -> int:

@@ -57,9 +57,10 @@ class Whisper:
         logging.set_verbosity_error()  # it warns on every call of settings in the published generation_config.json
         self.name, (folder,) = name, weights
         try:
-            if (kind := AutoConfig.from_pretrained(folder, local_files_only=True).model_type) != "whisper":
+            kind = AutoConfig.from_pretrained(folder, local_files_only=True, trust_remote_code=False).model_type
+            if kind != "whisper":
                 raise ValueError(f"its model_type is {kind}")
-            self._processor = WhisperProcessor.from_pretrained(folder, local_files_only=True)
+            self._processor = WhisperProcessor.from_pretrained(folder, local_files_only=True, trust_remote_code=False)
             model = WhisperForConditionalGeneration.from_pretrained(folder, local_files_only=True)
         except (OSError, ValueError) as error:
             problem = str(error).splitlines()[0]

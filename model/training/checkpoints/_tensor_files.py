@@ -7,6 +7,7 @@
 DCP's own writer renames a file and reuses names, and its reader checks nothing. Here a rank's file has a random name
 and the other two are never replaced, so a writer that wakes late cannot overwrite its successor's. `torch.save` gives
 every record of an archive a CRC-32, which `torch.load` ignores. It is checked here, also for earlier releases.
+DCP's reader also unpickles `.metadata` as it is, which would let somebody else's run execute code.
 """
 
 from __future__ import annotations
@@ -23,13 +24,15 @@ import zlib
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
-from pathlib import Path
+from enum import EnumType
+from pathlib import Path, PurePath
 from typing import Any
 
 import torch
 import torch.distributed as dist
 import torch.distributed.checkpoint as dcp
 from torch import Tensor
+from torch.distributed.checkpoint import metadata as metadata_classes
 from torch.distributed.checkpoint.filesystem import CURRENT_DCP_VERSION, _StorageInfo
 from torch.distributed.checkpoint.storage import WriteResult
 from torch.futures import Future
@@ -39,6 +42,7 @@ from model.data.faults import retry
 from model.data.retrying_storage import RetryingStorage
 from model.training._output import Folder, create_file
 from model.training.checkpoints.manifest import (
+    CheckpointProblem,
     DamagedCheckpoint,
     Manifest,
     path_of,
@@ -178,10 +182,12 @@ class TensorReader(dcp.FileSystemReader):
         if self.manifest.metadata_crc32 not in (None, zlib.crc32(data)):
             raise DamagedCheckpoint(f"{url} is damaged (wrong checksum)")
         try:
-            metadata: dcp.Metadata = pickle.loads(data)
+            metadata = _MetadataUnpickler(io.BytesIO(data)).load()
+            if not isinstance(metadata, dcp.Metadata):
+                raise pickle.UnpicklingError(f"it holds a {type(metadata).__name__}")
         except Exception as error:  # damage can make unpickling raise anything
-            if self.manifest.metadata_crc32 is not None:
-                raise
+            if self.manifest.metadata_crc32 is not None:  # it is as it was written, so it is not set aside
+                raise CheckpointProblem(f"{url} is not the metadata of a checkpoint ({error})") from error
             raise DamagedCheckpoint(f"{url} is damaged ({error})") from error
         return metadata
 
@@ -230,6 +236,37 @@ class TensorReader(dcp.FileSystemReader):
             url = self._storage.url(place.relative_path)
             raise DamagedCheckpoint(f"{url} is damaged (wrong checksum of {item.storage_index.fqn})")
         return tensor
+
+
+class _MetadataUnpickler(pickle.Unpickler):
+    """Makes the records of DCP's metadata, and nothing else."""
+
+    def find_class(self, module: str, name: str) -> Any:
+        if module == metadata_classes.__name__:
+            found = vars(metadata_classes).get(name)
+            if isinstance(found, type) and found.__module__ == module:
+                return found
+        if module == "torch" and isinstance(vars(torch).get(name), torch.dtype):
+            return vars(torch)[name]
+        if (module, name) in _IN_METADATA:
+            return _IN_METADATA[module, name]
+        raise pickle.UnpicklingError(f"it names {module}.{name}, which could run code")
+
+
+def _enum_member(enum: Any, name: str) -> Any:
+    if not isinstance(enum, EnumType):
+        raise pickle.UnpicklingError(f"it reads the attribute {name}, which could run code")
+    return enum[name]
+
+
+_IN_METADATA = {
+    ("torch", "Size"): torch.Size,
+    ("torch.serialization", "_get_layout"): torch.serialization._get_layout,
+    ("torch.distributed.checkpoint.filesystem", "_StorageInfo"): _StorageInfo,
+    ("builtins", "getattr"): _enum_member,  # some versions of Python pickle an enum's members by name
+    ("pathlib", "PosixPath"): PurePath,  # DCP's own writer notes its folder
+    ("pathlib._local", "PosixPath"): PurePath,
+}
 
 
 def sound_tensor(archive: bytes) -> Tensor | None:

@@ -1,5 +1,6 @@
 """Similarity and aesthetics: CLIP's numbers equal open_clip's, heads in both published formats."""
 
+import shutil
 import sys
 import zipfile
 from pathlib import Path
@@ -76,25 +77,40 @@ def test_preprocessing_reduces_a_film_of_three_to_two_to_the_same_width() -> Non
     assert np.abs(found - expected(Image.fromarray(noise)).numpy()).mean() < 0.5 / 255 / 0.5
 
 
-def test_a_torch_without_torchscript_refuses_such_an_archive_with_the_way_out(tmp_path: Path, monkeypatch) -> None:
+def test_weights_run_no_code(tmp_path: Path, published: Path) -> None:
+    ensure_torchvision()
+    import open_clip
+
+    open_clip.add_model_config(_config(tmp_path, "tiny-clip"))
     with zipfile.ZipFile(tmp_path / "ViT.pt", "w") as archive:
         archive.writestr("ViT/constants.pkl", b"")
-    ensure_torchvision()
-    import open_clip  # noqa: F401 - before torch loses a function
+        archive.writestr("ViT/data.pkl", f"cos\nmkdir\n(V{tmp_path / 'was-run'}\ntR.")
+    with pytest.raises(WeightsUnavailable, match="does not hold the weights"):
+        ClipSimilarity(weights=[tmp_path / "ViT.pt"], architecture="tiny-clip")
+    assert not (tmp_path / "was-run").exists()
 
-    monkeypatch.delattr(torch.jit, "load", raising=False)
-    with pytest.raises(WeightsUnavailable, match=r"ViT\.pt is a TorchScript archive.*clipmill models pull"):
-        ClipSimilarity(weights=[tmp_path / "ViT.pt"])
+    config = shutil.copytree(published, tmp_path / "model") / "open_clip_config.json"
+    asking = '"text_cfg": {"tokenizer_kwargs": {"trust_remote_code": true}, '
+    config.write_text(config.read_text().replace('"text_cfg": {', asking))
+    with pytest.raises(WeightsUnavailable, match="asks to run its own code"):
+        ClipSimilarity(weights=[config.parent])
 
 
 @pytest.mark.skipif(not hasattr(torch.jit, "script"), reason="torch 2.16 has no TorchScript")
-def test_clip_reads_a_torchscript_archive_as_openai_publishes(tmp_path: Path, published: Path) -> None:
+@pytest.mark.parametrize("how", ["scripted", "traced"])
+def test_clip_reads_a_torchscript_archive_as_openai_publishes(
+    tmp_path: Path, published: Path, how: str, monkeypatch
+) -> None:
     import open_clip
 
     reference = open_clip.create_model(f"local-dir:{published}").eval()
     open_clip.add_model_config(_config(tmp_path, "tiny-clip"))
-    archive = torch.jit.script(_Parameters(reference.state_dict()))
+    if how == "scripted":
+        archive = torch.jit.script(_Parameters(reference.state_dict()))
+    else:
+        archive = torch.jit.trace(reference, (torch.zeros(1, 3, 64, 64), open_clip.tokenize(TEXTS)), check_trace=False)
     archive.save(str(tmp_path / "ViT.pt"))
+    monkeypatch.delattr(torch.jit, "load")  # it would run the archive's code
     clip = ClipSimilarity(weights=[tmp_path / "ViT.pt"], architecture="tiny-clip")
     with torch.inference_mode():
         expected = reference.encode_text(open_clip.tokenize(TEXTS), normalize=True).numpy()

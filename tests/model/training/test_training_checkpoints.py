@@ -95,6 +95,27 @@ def test_a_manifest_has_no_key_for_which_version_0_9_would_delete_its_checkpoint
     assert set(fields) == {"step", "settings", "ema_updates", "files", "held_out", "metadata_crc32", "notes"}
 
 
+@pytest.mark.parametrize("has_checksum", [True, False])
+@pytest.mark.parametrize(
+    "function",
+    [
+        "cos\nmkdir\n",
+        "ctorch.distributed.checkpoint.metadata\nos.mkdir\n",
+        "cbuiltins\ngetattr\n(cpathlib\nPosixPath\nVmkdir\ntR",
+        "ctorch\nload\n",
+    ],
+)
+def test_metadata_that_would_run_code_is_refused(folder, function, has_checksum):
+    marker = folder / "was-run"
+    pickled = f"\x80\x04{function}(V{marker}\ntR.".encode("latin-1")
+    (path_of(folder, 2) / ".metadata").write_bytes(pickled)
+    checksum = zlib.crc32(pickled) if has_checksum else None
+    rewrite_manifest(folder, 2, {"files": {".metadata": len(pickled)}, "metadata_crc32": checksum})
+    with pytest.raises(CheckpointProblem, match="could run code"):
+        resumed(opened(folder, reading=True))
+    assert not marker.exists()
+
+
 DAMAGE = {
     "a bit of a tensor": ("*.distcp", flip_a_bit),
     "only zeros": ("*.distcp", lambda path: path.write_bytes(bytes(path.stat().st_size))),
