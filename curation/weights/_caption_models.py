@@ -31,7 +31,15 @@ _VLMS: dict[str, tuple[tuple[Weights, ...], str, dict[str, int]]] = {
         {"frames": 3, "size": 512},  # by tests/benchmarks/captions/local_captioner.py
     ),
     "qwen3_vl_8b": (
-        (HubWeights("Qwen/Qwen3-VL-8B-Instruct", VLM_FILES, 17_500_000_000, "Apache-2.0"),),
+        (
+            HubWeights(
+                "Qwen/Qwen3-VL-8B-Instruct",
+                VLM_FILES,
+                17_500_000_000,
+                "Apache-2.0",
+                revision="0c351dd01ed87e9c1b53cbc748cba10e6187ff3b",
+            ),
+        ),
         "Qwen3-VL-8B-Instruct, for a GPU",
         {},
     ),
@@ -49,7 +57,15 @@ CAPTION_MODELS = (
         "caption_spatial",
         "coca_vit_l14",
         "curation.scorers.captions.coca:CocaCaptioner",
-        (HubWeights("laion/mscoco_finetuned_CoCa-ViT-L-14-laion2B-s13B-b90k", CLIP_FILES[1:], 4 * 638_450_177, "MIT"),),
+        (
+            HubWeights(
+                "laion/mscoco_finetuned_CoCa-ViT-L-14-laion2B-s13B-b90k",
+                CLIP_FILES[1:],
+                4 * 638_450_177,
+                "MIT",
+                revision="f895105fb18cf5ea3ba7a1172966e4cc0ad8d743",
+            ),
+        ),
         "CoCa ViT-L/14, fine-tuned on MS-COCO, through open_clip",
         options={"architecture": "coca_ViT-L-14"},
         local_files=("open_clip_*model.*",),
@@ -92,7 +108,15 @@ CAPTION_MODELS = (
         "caption_merge",
         "qwen2_5_1_5b",
         "curation.scorers.captions.merge:CaptionMerger",
-        (HubWeights("Qwen/Qwen2.5-1.5B-Instruct", TRANSFORMERS_FILES, 3_090_000_000, "Apache-2.0"),),
+        (
+            HubWeights(
+                "Qwen/Qwen2.5-1.5B-Instruct",
+                TRANSFORMERS_FILES,
+                3_090_000_000,
+                "Apache-2.0",
+                revision="989aa7980e4cf806f80c7fef2b1adb7bc71aa306",
+            ),
+        ),
         "Qwen2.5-1.5B-Instruct (the paper names no model, only a lightweight one)",
         local_files=MODEL_FILES,
     ),

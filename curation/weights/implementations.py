@@ -186,7 +186,15 @@ _ALL = (
         "similarity",
         "clip_vit_h14_laion2b",
         "curation.scorers.embedding.clip_embeddings:ClipSimilarity",
-        (HubWeights("laion/CLIP-ViT-H-14-laion2B-s32B-b79K", CLIP_FILES, 4 * 986_109_441, "MIT"),),
+        (
+            HubWeights(
+                "laion/CLIP-ViT-H-14-laion2B-s32B-b79K",
+                CLIP_FILES,
+                4 * 986_109_441,
+                "MIT",
+                revision="1c2b8495b28150b8a4922ee1c8edee224c284c0c",
+            ),
+        ),
         "CLIP ViT-H/14 by LAION, through open_clip",
         options={"architecture": "ViT-H-14"},
         local_files=CLIP_LOCAL,
@@ -292,8 +300,10 @@ _ALL = (
             HubWeights(
                 "Falconsai/nsfw_image_detection",
                 ("config.json", "preprocessor_config.json", "model.safetensors"),
-                4 * 85_800_194,
+                343_223_968,
                 "Apache-2.0",
+                revision="96cb0d0342c7afb80cab76ecc58b265fa44da256",
+                sha256="97b2ce64ec146884b37f98ee7944ca4891aa72f6827dc0cb10684a1cbecd5830",
             ),
         ),
         "Falconsai's ViT-B/16 classifier",

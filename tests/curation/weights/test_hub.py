@@ -12,9 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from curation.weights.implementations import IMPLEMENTATIONS
+from curation.weights.remote import HubWeights
+
 pytestmark = pytest.mark.quick
 REPO = "Qwen/Qwen2.5-1.5B-Instruct"
-COMMIT = "c0ffee" + "0" * 34
+COMMIT = IMPLEMENTATIONS["caption_merge"]["qwen2_5_1_5b"].weights[0].revision
 FILES = {
     "config.json": b'{"model_type": "qwen2"}',
     "model.safetensors": b"w" * 300_000,
@@ -105,15 +108,30 @@ def test_pull_downloads_what_is_needed_once_and_records_the_commit(
     hub: tuple[dict[str, str], list[str]], tmp_path: Path
 ) -> None:
     environment, fetched = hub
-    missing, pulled, there, wrong = models(environment, "check", "pull", "check", "pull --revision no-such-branch")
+    commands = (
+        "check",
+        "pull",
+        "check",
+        "pull --revision no-such-branch",
+        "pull --revision main",
+        "check --revision main",
+    )
+    missing, pulled, there, wrong, _, on_branch = models(environment, *commands)
     assert missing[0] == 2
-    assert f"{REPO}@main (config.json) is not in the hub's cache here" in missing[1]
+    assert f"{REPO}@{COMMIT} (config.json) is not in the hub's cache here" in missing[1]
     assert pulled[0] == 0, pulled[2]
     assert "100%" in pulled[2]  # progress
     assert sorted(fetched) == ["config.json", "model.safetensors", "tokenizer.json"]
     assert f"ok       caption_merge: qwen2_5_1_5b  {tmp_path}" in there[1]
     assert f"snapshots/{COMMIT}" in there[1]
+    assert f"snapshots/{COMMIT}" in on_branch[1]
     assert wrong[0] == 2
     assert wrong[2].count("\n") == 1
     assert f"cannot download {REPO} from the hub" in wrong[2]
     assert "check the name and revision" in wrong[2]
+
+
+def test_every_hub_model_but_videoblip_is_pinned_to_a_commit() -> None:
+    weights = [each for role in IMPLEMENTATIONS.values() for model in role.values() for each in model.weights]
+    unpinned = {each.repo for each in weights if isinstance(each, HubWeights) and len(each.revision) != 40}
+    assert unpinned == {"kpyu/video-blip-opt-2.7b-ego4d", "kpyu/video-blip-flan-t5-xl-ego4d"}
