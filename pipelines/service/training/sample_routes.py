@@ -16,6 +16,7 @@ from pipelines.service.jobs.record import JOB_ID, State
 from pipelines.service.jobs.routes import JobId, Submitter, fault_responses, needs
 from pipelines.service.jobs.store import JobError
 from pipelines.service.training.samples import MOST_STEPS, open_stages
+from pipelines.service.uploads.photos import without_metadata
 
 _FILE = r"^((trained|start|step-[0-9]{1,12})\.mp4|image)$"
 
@@ -97,8 +98,10 @@ def sample_api(jobs: Jobs) -> APIRouter:
         storage = jobs.storage(sample)
         if jobs.get(sample).record.kind != "sample" or not storage.exists(file):
             raise JobError(404, f"{sample} has no {file}")
-        kind = "image/jpeg" if file == IMAGE else "video/mp4"  # browsers also show a PNG of that type
-        return ranged(request, storage.size(file), sample, kind, partial(storage.read_range, file))
+        if file == IMAGE:
+            data, kind = without_metadata(storage.read(IMAGE))
+            return Response(data, media_type=kind)
+        return ranged(request, storage.size(file), sample, "video/mp4", partial(storage.read_range, file))
 
     return router
 

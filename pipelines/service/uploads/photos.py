@@ -4,10 +4,11 @@ A stored name ends with a hash of the photo. So a namesake replaces nothing, and
 """
 
 import hashlib
+import io
 import posixpath
 from pathlib import Path
 
-from PIL import Image
+from PIL import Image, ImageOps
 
 from curation.storage.storage import Storage
 from pipelines.service.jobs.manager import Jobs
@@ -17,10 +18,14 @@ from pipelines.service.jobs.store import JobError
 FOLDER = "photos"
 TYPES = {".jpg": "jpeg", ".jpeg": "jpeg", ".jfif": "jpeg", ".png": "png", ".webp": "webp", ".avif": "avif"}
 TYPES |= {".bmp": "bmp", ".tif": "tiff", ".tiff": "tiff"}
-"""By suffix, as in a Content-Type and, in capitals, in Pillow."""
+"""By suffix. In capitals, they are the names of Pillow's formats."""
 _CAPTION = ".txt"
 _MOST_CAPTION_BYTES = 1 << 20  # the trainer reads no larger one
 _HASH_DIGITS = 10
+_FORMATS = sorted({each.upper() for each in TYPES.values()})
+_PNG_MODES = ("1", "L", "LA", "I;16", "I;16B", "P", "RGB", "RGBA")
+_LOOKS = ("icc_profile", "transparency")  # of an image's metadata, only these change its pixels
+_JPEG_QUALITY = 95
 
 
 def suffix_of(name: str) -> str:
@@ -59,7 +64,7 @@ def store(storage: Storage, name: str, staged: Path) -> str:
         storage.write(f"{FOLDER}/{stem}{suffix}", staged.read_bytes())
         return stem + suffix
     try:
-        Image.open(staged, formats=sorted({each.upper() for each in TYPES.values()})).close()  # reads only its header
+        Image.open(staged, formats=_FORMATS).close()  # reads only its header
     except (OSError, ValueError, Image.DecompressionBombError):
         raise JobError(422, f"{name}: it is no image that can be read") from None
     with staged.open("rb") as file:
@@ -74,3 +79,25 @@ def delete(storage: Storage, name: str) -> None:
     if name not in photo_names(storage):
         raise JobError(404, f"there is no photo called {name}")
     storage.remove_all([f"{FOLDER}/{name}", f"{FOLDER}/{posixpath.splitext(name)[0]}{_CAPTION}"])
+
+
+def without_metadata(photo: bytes, most_px: int | None = None) -> tuple[bytes, str]:
+    """Return an uploaded image as it is handed out, and its media type. Raises JobError(422).
+
+    It is upright and encoded again, so EXIF, XMP, comments and embedded files are gone, with the place and the time.
+    """
+    try:
+        with Image.open(io.BytesIO(photo), formats=_FORMATS) as opened:
+            is_jpeg = opened.format in ("JPEG", "MPO")
+            if most_px:
+                opened.thumbnail((most_px, most_px))
+            image = ImageOps.exif_transpose(opened)
+        image.info = {key: value for key, value in image.info.items() if key in _LOOKS}
+        if not is_jpeg and image.mode not in _PNG_MODES:
+            image = image.convert("RGB")
+            image.info = {}  # the profile is that of other channels
+        kind, encoded = "jpeg" if is_jpeg else "png", io.BytesIO()
+        image.save(encoded, kind, quality=_JPEG_QUALITY, compress_level=1, **image.info)
+    except (OSError, ValueError, SyntaxError, Image.DecompressionBombError):  # Pillow's errors of damaged files
+        raise JobError(422, "it is no image that can be read") from None
+    return encoded.getvalue(), f"image/{kind}"

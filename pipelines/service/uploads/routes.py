@@ -78,12 +78,12 @@ def upload_api(jobs: Jobs) -> APIRouter:
         photos.delete(jobs.storage(job), name)
 
     @router.get("/photo", include_in_schema=False)
-    def photo(job: JobId, name: str) -> Response:
+    def photo(job: JobId, name: str, most_px: Annotated[int | None, Query(ge=1, le=1 << 16)] = None) -> Response:
         jobs.check_has_dataset(job)
         if name not in photos.photo_names(jobs.storage(job)):
             raise JobError(404, f"there is no photo called {name}")
-        data, kind = jobs.storage(job).read(f"{photos.FOLDER}/{name}"), photos.TYPES[photos.suffix_of(name)]
-        return Response(data, media_type=f"image/{kind}", headers={"X-Content-Type-Options": "nosniff"})
+        data, kind = photos.without_metadata(jobs.storage(job).read(f"{photos.FOLDER}/{name}"), most_px)
+        return Response(data, media_type=kind)
 
     return router
 

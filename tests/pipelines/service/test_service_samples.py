@@ -47,7 +47,7 @@ def listed(service: Service) -> list[dict]:
 
 def png(width: int = 8) -> bytes:
     buffer = io.BytesIO()
-    Image.new("RGB", (width, 8), "red").save(buffer, "PNG")
+    Image.new("RGB", (width, 8), "red").save(buffer, "PNG", exif=b"Exif\0\0MM\0*\0\0\0\x08\0\0\0\0\0\0private")
     return buffer.getvalue()
 
 
@@ -133,6 +133,8 @@ def test_saved_steps_of_an_unfinished_stage_are_sampled(service: Service) -> Non
     service.jobs.storage(both["id"]).write("step-10.mp4", b"video")
     assert listed(service)[0]["files"] == ["step-10.mp4", IMAGE]
     assert service.http.get(f"/api/samples/{both['id']}/step-10.mp4").content == b"video"
+    shown = service.http.get(f"/api/samples/{both['id']}/{IMAGE}").content
+    assert (b"private" in png(), b"private" in shown, Image.open(io.BytesIO(shown)).size) == (True, False, (8, 8))
     assert service.http.get(f"/api/samples/{both['id']}/sample.json").status_code == 422
 
 

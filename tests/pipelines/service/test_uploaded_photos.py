@@ -4,7 +4,8 @@ import io
 from pathlib import Path
 from typing import Any
 
-from PIL import Image
+import pytest
+from PIL import ExifTags, Image, ImageColor
 
 from curation.storage.storage import Storage
 from pipelines.service.jobs.record import RUN_FILE, Record, now, write_record
@@ -30,13 +31,38 @@ def add_photo(service: Service, name: str, colour: str, job: str = "phone") -> s
     return stored
 
 
+def handed_out(service: Service, name: str, **query: int) -> Image.Image:
+    answer = service.http.get("/api/jobs/phone/photo", params={"name": name, **query})
+    assert b"private" not in answer.content
+    return Image.open(io.BytesIO(answer.content))
+
+
+@pytest.mark.parametrize(
+    ("suffix", "mode"),
+    [("jpg", "RGB"), ("jpg", "CMYK"), ("png", "RGBA"), ("png", "P"), ("webp", "RGB"), ("avif", "RGB"), ("tif", "CMYK")],
+)
+def test_a_photo_is_handed_out_upright_and_without_its_metadata(service: Service, suffix: str, mode: str) -> None:
+    begin(service)
+    photo, exif = Image.new("RGB", (64, 48), "blue"), Image.Exif()
+    photo.paste("red", (0, 0, 32, 48))  # its left half is the top
+    exif.update({ExifTags.Base.Orientation: 6, ExifTags.Base.Artist: "private"})
+    path = service.folder / f"a.{suffix}"
+    photo.convert(mode).save(path, exif=exif, xmp=b"<private/>", comment="private")
+    name = put_photo(service, path.name, path.read_bytes() + b"private").json()["name"]
+    shown = handed_out(service, name)
+    assert (shown.size, dict(shown.getexif())) == ((48, 64), {})
+    assert shown.convert("RGB").getpixel((40, 8)) == pytest.approx((255, 0, 0), abs=8)
+    assert handed_out(service, name, most_px=32).size == (24, 32)
+
+
 def test_namesakes_keep_their_own_captions_and_a_repeated_photo_is_stored_once(service: Service) -> None:
     folder = begin(service).with_name("photos")
     red, blue = add_photo(service, "monday/IMG_1.JPG", "red"), add_photo(service, "tuesday/IMG_1.JPG", "blue")
     assert add_photo(service, "IMG_1.JPG", "red") == red
     assert {each["name"] for each in service.http.get("/api/jobs/phone/photos").json()} == {red, blue}
     for name, colour in ((red, "red"), (blue, "blue")):
-        assert service.http.get("/api/jobs/phone/photo", params={"name": name}).content == jpeg(colour)
+        assert (folder / name).read_bytes() == jpeg(colour)
+        assert handed_out(service, name).getpixel((0, 0)) == pytest.approx(ImageColor.getrgb(colour), abs=3)
         assert (folder / name).with_suffix(".txt").read_text() == colour
     assert service.http.delete("/api/jobs/phone/photos", params={"name": red}).status_code == 204
     assert {path.stem for path in folder.iterdir()} == {Path(blue).stem}
