@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import zipfile
 from collections.abc import Generator, Iterator
 from pathlib import Path
@@ -30,6 +31,8 @@ pytest_plugins = [
 ]
 load_profile()
 os.environ.setdefault("HF_HUB_OFFLINE", "1")  # jobs download missing models; a test that wants that says so
+_CONFIG = tempfile.TemporaryDirectory(prefix="clipmill-config-")
+os.environ["XDG_CONFIG_HOME"] = _CONFIG.name  # the developer's own tokens would lock the tests out
 
 
 @pytest.fixture(scope="session")

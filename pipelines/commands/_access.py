@@ -35,6 +35,10 @@ def open_tokens(why_needed: str) -> "TokenStore":
     from pipelines.service.auth.tokens import TokenError, TokenStore, default_path
 
     tokens = TokenStore(default_path())
+    if tokens.is_in_use() and not why_needed:
+        click.echo(
+            f"There are tokens in {tokens.path}, so you need one too: clipmill token make NAME --role admin", err=True
+        )
     try:
         if why_needed and all(token.expired for token in tokens.tokens()):
             refuse(f"{why_needed}, so a token is needed: clipmill token make NAME --role admin")

@@ -26,7 +26,7 @@ def dashboard_command(datasets: tuple[str, ...], port: int, public: "PublicUrl |
 
     It listens on 127.0.0.1 only. From elsewhere, forward the port: ssh -L 8080:127.0.0.1:8080 HOST
 
-    Behind a proxy, give --public-url, and log in with a token of `clipmill token make`.
+    Once `clipmill token make` has made a token, you log in with one. Behind a proxy, also give --public-url.
     """
     from pipelines.dashboard.run.folder import is_run
 
@@ -41,12 +41,7 @@ def dashboard_command(datasets: tuple[str, ...], port: int, public: "PublicUrl |
         if said is not None:
             click.echo(f"error: {said}", err=True)
             sys.exit(2)
-    guard = None
-    if public is not None:
-        from pipelines.service.auth.login import require_login
-
-        tokens = open_tokens(f"{public} can be reached from other machines")
-        guard = partial(require_login, tokens=tokens, https=public.is_https)
+    tokens = open_tokens(f"{public} can be reached from other machines" if public else "")
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -57,7 +52,9 @@ def dashboard_command(datasets: tuple[str, ...], port: int, public: "PublicUrl |
         port = probe.getsockname()[1]
     from pipelines.dashboard.common.registry import Runs
     from pipelines.dashboard.server import serve  # takes seconds, for which nobody waits to be refused
+    from pipelines.service.auth.login import require_login
 
+    guard = partial(require_login, tokens=tokens, https=bool(public and public.is_https), require_token=bool(public))
     first_page = f"r/{quote(next(iter(Runs(runs).listed())))}" if datasets[0] in runs else ""
     local = f"http://127.0.0.1:{port}/"
     address = f"{public}/{first_page}   through a proxy to {local}" if public else local + first_page

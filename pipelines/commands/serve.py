@@ -40,7 +40,7 @@ def _size(text: str) -> int:
 @click.option("--port", type=click.IntRange(0, 65535), default=8080, show_default=True, help="0: any free port.")
 @click.option("--certificate", type=LocalPath(exists=True, path_type=Path), help="For https: PEM file of the chain.")
 @click.option("--key", type=LocalPath(exists=True, path_type=Path), help="For https: PEM file of the private key.")
-@click.option("--require-token", is_flag=True, help="Require a token on 127.0.0.1 too, as on a shared machine.")
+@click.option("--require-token", is_flag=True, help="Refuse to start without a token, also on 127.0.0.1.")
 @public_url_option
 @click.option("--upload-limit", type=_size, metavar="SIZE", default=write_bytes(UPLOAD_LIMIT), show_default=True,
               help="What each user may upload, to all their jobs together. 0: no uploads.")  # fmt: skip
@@ -61,8 +61,8 @@ def serve_command(
     Every job gets a folder below DATASETS (a folder that all nodes share, or a URL). The service can be killed and
     restarted at any time.
 
-    On 127.0.0.1 a request needs no token, but one that it presents is checked. For any other address, or with
-    --require-token or --public-url, first create a token with `clipmill token make`.
+    Once `clipmill token make` has made a token, every request needs one. Any other address than 127.0.0.1, and
+    --public-url, need a token from the start.
     """
     from curation.dataset.structured_log import log_to_stderr
     from curation.fetch.input_policy import InputPolicy
@@ -114,7 +114,7 @@ def serve_command(
 
 @click.group("token", context_settings=_SETTINGS)
 def token_command() -> None:
-    """Make and revoke the tokens of `clipmill serve` and --public-url. They are kept, hashed, in $CLIPMILL_TOKENS."""
+    """Make and revoke the tokens of `clipmill serve` and `dashboard`. They are kept, hashed, in $CLIPMILL_TOKENS."""
 
 
 @token_command.command()

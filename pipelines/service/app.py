@@ -55,7 +55,7 @@ def create_app(
         tokens: who is let in; None on a loopback address: everybody who can reach it there.
         dashboard: mount the dashboard of the jobs' datasets.
         https: cookies go over TLS only.
-        require_token: False on a loopback address: a request needs no token, but one that it presents is checked.
+        require_token: False on a loopback address: a request needs no token until one is made.
         public_url: where people reach it through a proxy. Every request then needs a token.
     """
     if public_url is not None:
@@ -89,7 +89,7 @@ def create_app(
     app.include_router(upload_api(jobs))
     app.include_router(pages(jobs, tokens, failures, https=https))
     _answer_in_one_sentence(app)
-    app.openapi = lambda: _openapi(app, needs_token=require_token)  # type: ignore[method-assign]
+    app.openapi = lambda: _openapi(app, needs_token=require_token or (tokens is not None and tokens.is_in_use()))  # type: ignore[method-assign]
     nothing = _Nothing(app.router.routes[:])
     app.router.routes += [Route("/api", nothing), Route("/api/{rest:path}", nothing)]
     if dashboard:

@@ -36,7 +36,7 @@ from pipelines.dashboard.common.datasets import OpenDataset, despite_compaction
 from pipelines.dashboard.common.navigation import navigation
 from pipelines.dashboard.common.notices import job_words, outdated_notice, read_job
 from pipelines.dashboard.common.page import head
-from pipelines.dashboard.common.proxy import check_may_change
+from pipelines.dashboard.common.proxy import check_may_change, why_read_only
 from pipelines.dashboard.common.registry import Registry, opened_dataset
 from pipelines.dashboard.common.save_dialog import replaced
 from pipelines.dashboard.common.static_files import static_link
@@ -114,7 +114,7 @@ def browse_routes(
     @router.get("/browse")
     def page(request: Request, name: str) -> HTMLResponse:
         settings = {"link": f"{base}/d/{name}", "page": PAGE, "mayChange": request.scope.get("may_change", True)}
-        settings |= {"mostStripImages": MOST_IMAGES, "screen": SCREEN}
+        settings |= {"mostStripImages": MOST_IMAGES, "screen": SCREEN, "whyReadOnly": why_read_only(request)}
         here = "review" if "review" in request.query_params else "browse"
         template = figures.environment().get_template("dashboard/browse/browse.html.j2")
         links = navigation(registry, name, f"/{here}", base, home)

@@ -15,6 +15,7 @@ from pipelines.catalog.words.reasons import reasons_words
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.navigation import navigation
 from pipelines.dashboard.common.page_work import add_progress_bar, in_thread
+from pipelines.dashboard.common.proxy import why_read_only
 from pipelines.dashboard.common.registry import Registry
 from pipelines.dashboard.common.static_files import static_link
 from pipelines.report import figures
@@ -94,7 +95,7 @@ def may_change() -> bool:
     request = ui.context.client.request
     if request is None or request.scope.get("may_change", True):
         return True
-    ui.notify("This token is read-only: saving and exporting need the role submit.", type="negative")
+    ui.notify(why_read_only(request), type="negative")
     return False
 
 

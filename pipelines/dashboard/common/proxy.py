@@ -119,9 +119,14 @@ class _BehindProxy:
         return self._public.origin + self._public.whole_path(parts.path) + query
 
 
+def why_read_only(request: Request) -> str:
+    """Return what a visitor is told who may not change the dataset."""
+    return str(request.scope.get("why_read_only", "this token is read-only: changes need the role submit"))
+
+
 def check_may_change(request: Request) -> None:
     """Refuse an edit with a read-only token, or from another site's page."""
     if not request.scope.get("may_change", True):
-        raise HTTPException(403, "this token is read-only: editing needs the role submit")
+        raise HTTPException(403, why_read_only(request))
     if (origin := request.headers.get("origin")) and not is_own_origin(request.scope, origin):
         raise HTTPException(403, "edits must come from the dashboard's own page")

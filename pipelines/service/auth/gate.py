@@ -1,7 +1,7 @@
 """Which requests are let in, and as whom: one ASGI layer around everything that the service serves.
 
 A request brings a bearer token or the cookie of a session, and has that token's role. On a loopback address it may
-bring neither, unless tokens are required there too, and may then do everything. A browser's request must come from the
+bring neither until the first token is made, and may then do everything. A browser's request must come from the
 service's own pages (Origin, Sec-Fetch-Site): a page from elsewhere that makes the user's browser send something is
 refused, WebSockets included. So is a body that is too large.
 """
@@ -28,12 +28,13 @@ SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 _FAILURES, _WINDOW_S = 10, 60.0
 BODY_BYTES = 1 << 20
 _BODY_LIMITS = {
-    "/login": Limit(1000, "that is too long for a token"),
+    "/login": Limit(1 << 16, "that is too long for a token"),
     "/api/runs": Limit(2 * BODY_BYTES, "name the shards' folder instead of them all"),  # JSON escapes the run file
     "/api/samples": Limit(BODY_BYTES, "send a smaller image"),
     "/api": Limit(BODY_BYTES, "name a list of inputs instead of them all"),
 }
 _UPLOAD = re.compile(r"/api/jobs/[^/]+/uploads")
+_CLOSE = {"type": "websocket.close", "code": 1008, "reason": "not allowed"}
 _HEADERS = {
     "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "SAMEORIGIN",
@@ -66,7 +67,7 @@ class Gate:
     def __init__(
         self, app: ASGIApp, tokens: TokenStore | None, failures: Failures, *, require_token: bool = True
     ) -> None:
-        """`tokens` is None where none are checked. Without `require_token`, a request that has none is `LOCAL`."""
+        """`tokens` is None where none are checked. Without `require_token`, all are `LOCAL` until one is made."""
         self._require_token = require_token
         self._app, self._tokens, self._failures = BodyLimit(app, _BODY_LIMITS, _is_upload), tokens, failures
 
@@ -83,11 +84,19 @@ class Gate:
                 message["headers"] = [*message["headers"], *[each for each in more if each[0] not in present]]
             await send(message)
 
+        async def receive_while_allowed() -> Message:
+            """A WebSocket can outlast its session and its token, so each of its messages is judged."""
+            message = await receive()
+            if message["type"] == "websocket.receive" and self._judge(scope) is not None:
+                await send(_CLOSE)
+                return _CLOSE | {"type": "websocket.disconnect"}
+            return message
+
         if answer is None:
-            await self._app(scope, receive, dressed)
+            await self._app(scope, receive_while_allowed, dressed)
         elif scope["type"] == "websocket":
             await receive()
-            await send({"type": "websocket.close", "code": 1008, "reason": "not allowed"})
+            await send(_CLOSE)
         else:
             await answer(scope, receive, dressed)
 
@@ -98,8 +107,7 @@ class Gate:
         authorization = headers.get("authorization")
         principal: Principal | None = None
         cookie = _cookie(headers)
-        # The file outlives its last token, so revoking that one does not turn it into an admin's.
-        if self._tokens is None or not (self._require_token or self._tokens.path.exists()):
+        if self._tokens is None or not (self._require_token or self._tokens.is_in_use()):
             principal = LOCAL
         elif authorization is not None:
             kind, _, text = authorization.partition(" ")
@@ -109,20 +117,15 @@ class Gate:
                 return self.refused(scope, "the token is wrong, has expired or was revoked")
         elif cookie:
             principal = self._tokens.who_by_session(cookie)
-        elif not self._require_token:
-            principal = LOCAL
         if authorization is None and not self._from_here(scope, headers):
             return refusal(403, "the request comes from another site's page")
         if principal is None and not public:
-            answer: Response
             if scope["type"] == "http" and scope["method"] == "GET" and "text/html" in headers.get("accept", ""):
-                answer = RedirectResponse(f"/login?next={quote(scope['path'])}", 303)
-            else:
-                said = "a token is needed: set CLIPMILL_TOKEN, or send Authorization: Bearer ..."
-                answer = refusal(401, said, {"WWW-Authenticate": "Bearer"})
-            if cookie:  # a dead session must not lock a browser out where it needs none
-                answer.delete_cookie(COOKIE, cookie_path(scope))
-            return answer
+                query = scope["query_string"].decode("latin-1")
+                link = quote(scope["path"]) + (f"?{query}" if query else "")
+                return RedirectResponse(f"/login?next={quote(link)}", 303)
+            said = "a token is needed: set CLIPMILL_TOKEN, or send Authorization: Bearer ..."
+            return refusal(401, said, {"WWW-Authenticate": "Bearer"})
         scope["principal"] = principal
         scope["may_change"] = principal is not None and principal.may("submit")  # `Ownership` narrows it
         return None

@@ -8,16 +8,14 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from pipelines.report import figures
 from pipelines.service.auth.gate import COOKIE, Failures, Gate, cookie_path
-from pipelines.service.auth.tokens import TokenStore
-
-_SESSION_S = 12 * 3600
+from pipelines.service.auth.tokens import SESSION_S, TokenStore
 
 
-def require_login(app: FastAPI, tokens: TokenStore, *, https: bool) -> None:
-    """Let only those with a token into a dashboard that has no service around it. Call it before `attach`."""
+def require_login(app: FastAPI, tokens: TokenStore, *, https: bool, require_token: bool) -> None:
+    """Put the `Gate` before a dashboard that has no service around it. Call it before `attach`."""
     failures = Failures()
     app.include_router(login_routes(tokens, failures, https=https, home="/"))
-    app.add_middleware(Gate, tokens=tokens, failures=failures)
+    app.add_middleware(Gate, tokens=tokens, failures=failures, require_token=require_token)
 
 
 def login_routes(tokens: TokenStore | None, failures: Failures, *, https: bool, home: str) -> APIRouter:
@@ -33,18 +31,20 @@ def login_routes(tokens: TokenStore | None, failures: Failures, *, https: bool, 
         body = await request.body()
         form = parse_qs(body.decode("utf-8", "replace"))
         where = _local(form.get("next", [""])[0], home)
-        cookie = tokens.session(form.get("token", [""])[0].strip()) if tokens is not None else ""
+        cookie = tokens.open_session(form.get("token", [""])[0].strip()) if tokens is not None else ""
         if cookie is None:
             wait_s = failures.note(request.client.host if request.client else "?")
             said = f"Too many wrong tokens; wait {wait_s} s." if wait_s else "This token is wrong, expired or revoked."
             return html_page(request, "login", 429 if wait_s else 401, wrong=said, next=where)
         answer = RedirectResponse(where, 303)
         path = cookie_path(request.scope)
-        answer.set_cookie(COOKIE, cookie, _SESSION_S, path=path, httponly=True, secure=https, samesite="strict")
+        answer.set_cookie(COOKIE, cookie, SESSION_S, path=path, httponly=True, secure=https, samesite="strict")
         return answer
 
     @router.post("/logout")
     def logout(request: Request) -> Response:
+        if tokens is not None:
+            tokens.end_session(request.cookies.get(COOKIE, ""))
         answer = RedirectResponse("/login", 303)
         answer.delete_cookie(COOKIE, cookie_path(request.scope), httponly=True, secure=https, samesite="strict")
         return answer

@@ -38,6 +38,8 @@ class Ownership:
                 check_may_change(self._jobs, scope["principal"], named["job"] if named else None)
             except JobError as error:
                 scope["may_change"] = False
+                if scope["principal"].may("submit"):
+                    scope["why_read_only"] = str(error)
                 if scope["method"] not in SAFE_METHODS and not _CHANGES_NO_JOB.fullmatch(path):
                     await refusal(error.status, str(error))(scope, receive, send)
                     return

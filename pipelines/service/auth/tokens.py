@@ -2,6 +2,8 @@
 
 The file is JSON, readable by its owner only. A token is 256 random bits, so a plain SHA-256 of it cannot be turned
 back, and needs no salt. The service reads the file again when it has changed: what is revoked is revoked at once.
+
+A browser's session is a file in a folder beside it. The cookie's hash is its name, and the token's hash its content.
 """
 
 import hashlib
@@ -9,13 +11,14 @@ import hmac
 import json
 import os
 import secrets
+import tempfile
 import threading
+import time
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Literal, get_args
-
-from itsdangerous import BadSignature, URLSafeTimedSerializer
 
 from curation.stored_records import NewerFormat, parse_record
 
@@ -23,7 +26,7 @@ Role = Literal["read", "submit", "admin"]
 ROLES: tuple[Role, ...] = get_args(Role)
 """Each may do what those before it may: look; submit, and manage one's own jobs; manage everybody's."""
 
-_SESSION_S = 12 * 3600
+SESSION_S = 12 * 3600
 
 
 class TokenError(Exception):
@@ -71,7 +74,12 @@ class TokenStore:
         self.path = path
         self._lock = threading.Lock()
         self._read_at: tuple[int, int] | None = None
-        self._data: dict[str, Any] = {"key": "", "tokens": []}
+        self._data: dict[str, Any] = {"tokens": []}
+        self._sessions = path.with_name(f"{path.name}.sessions")
+
+    def is_in_use(self) -> bool:
+        """Return whether a token was ever made. The file outlives the last one, so revoking that opens nothing."""
+        return self.path.exists()
 
     def make(self, name: str, role: Role, days: float | None = None) -> str:
         """Make a token and give it, this once. Raises TokenError when the name is taken."""
@@ -82,7 +90,7 @@ class TokenStore:
         made = datetime.now(UTC).replace(microsecond=0)
         expires = (made + timedelta(days=days)).isoformat() if days is not None else None
         token = {"name": name, "role": role, "sha256": _hash(text), "made": made.isoformat(), "expires": expires}
-        self._save({"key": data["key"] or secrets.token_hex(32), "tokens": [*data["tokens"], token]})
+        self._save(data | {"tokens": [*data["tokens"], token]})
         return text
 
     def revoke(self, name: str) -> None:
@@ -91,7 +99,7 @@ class TokenStore:
         kept = [each for each in data["tokens"] if each["name"] != name]
         if len(kept) == len(data["tokens"]):
             raise TokenError(f"no token is called {name}")
-        self._save({"key": data["key"], "tokens": kept})
+        self._save(data | {"tokens": kept})
 
     def tokens(self) -> list[Token]:
         """All tokens, without what they are."""
@@ -99,37 +107,47 @@ class TokenStore:
 
     def who(self, text: str) -> Principal | None:
         """Whose token that is; None for one that is unknown, revoked or expired."""
-        wanted, found = _hash(text), None
+        return self._who_by_hash(_hash(text))
+
+    def open_session(self, text: str) -> str | None:
+        """Return a cookie that stands for a token for half a day; None where `who` finds nobody."""
+        if self.who(text) is None:
+            return None
+        with suppress(OSError):
+            self._sessions.mkdir(mode=0o700)
+        if not os.access(self._sessions, os.W_OK):  # beside a mounted secret: sessions then end with this process
+            self._sessions = Path(tempfile.mkdtemp(prefix="clipmill-sessions-"))
+        for session in self._sessions.iterdir():
+            if not _is_open(session):
+                session.unlink(missing_ok=True)
+        cookie = secrets.token_urlsafe(32)
+        (self._sessions / _hash(cookie)).write_text(_hash(text), encoding="ascii")
+        return cookie
+
+    def end_session(self, cookie: str) -> None:
+        (self._sessions / _hash(cookie)).unlink(missing_ok=True)
+
+    def who_by_session(self, cookie: str) -> Principal | None:
+        """Whose session a cookie opens; None once it has ended, is too old or its token is gone."""
+        session = self._sessions / _hash(cookie)
+        try:
+            return self._who_by_hash(session.read_text(encoding="ascii")) if _is_open(session) else None
+        except FileNotFoundError:
+            return None
+
+    def _who_by_hash(self, wanted: str) -> Principal | None:
+        found = None
         for token in self.tokens():
             if hmac.compare_digest(token.sha256, wanted) and not token.expired:
                 found = Principal(token.name, token.role)
         return found
-
-    def session(self, text: str) -> str | None:
-        """A signed cookie that stands for a token for half a day; None where `who` finds nobody."""
-        who = self.who(text)
-        return None if who is None else str(self._signer().dumps([who.name, _hash(text)[:16]]))
-
-    def who_by_session(self, cookie: str) -> Principal | None:
-        """Whose session a cookie opens; None once it is too old or its token is gone."""
-        try:
-            name, fingerprint = self._signer().loads(cookie, max_age=_SESSION_S)
-        except (BadSignature, ValueError, TypeError):
-            return None
-        for token in self.tokens():
-            if token.name == name and token.sha256[:16] == fingerprint and not token.expired:
-                return Principal(token.name, token.role)
-        return None
-
-    def _signer(self) -> URLSafeTimedSerializer:
-        return URLSafeTimedSerializer(self._load()["key"] or secrets.token_hex(32), salt="clipmill session")
 
     def _load(self) -> dict[str, Any]:
         with self._lock:
             try:
                 found = self.path.stat()
             except FileNotFoundError:
-                return {"key": "", "tokens": []}
+                return {"tokens": []}
             if (stamp := (found.st_mtime_ns, found.st_ino)) != self._read_at:
                 try:
                     data = parse_record(dict, self.path.read_bytes(), self.path)
@@ -148,6 +166,13 @@ class TokenStore:
         with open(handle, "w", encoding="utf-8") as file:
             json.dump(data, file, indent=1)
         os.replace(temporary, self.path)
+
+
+def _is_open(session: Path) -> bool:
+    try:
+        return time.time() - session.stat().st_mtime < SESSION_S
+    except OSError:
+        return False
 
 
 def _hash(text: str) -> str:

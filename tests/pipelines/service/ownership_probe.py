@@ -15,6 +15,7 @@ from starlette.routing import Route
 from starlette.testclient import TestClient
 
 from curation.fetch.input_policy import InputPolicy
+from pipelines.dashboard.common.proxy import why_read_only
 from pipelines.service.app import create_app
 from pipelines.service.auth.tokens import TokenStore
 from pipelines.service.jobs.manager import Jobs
@@ -35,13 +36,14 @@ def main(folder: Path) -> None:
     tokens = {name: {"Authorization": f"Bearer {store.make(name, role)}"} for name, role in USERS.items()}
     app = create_app(jobs, store)
     app.router.routes[:0] = [Route(path, unchecked, methods=["PUT"]) for path in ("/d/{name}/new", "/new")]
-    found = {"writes": {}, "page_may_change": {}}
+    found = {"writes": {}, "page_may_change": {}, "why_read_only": {}}
     with TestClient(app, follow_redirects=False) as http:
         for user, headers in tokens.items():
             before = set(Client.instances)
             http.get("/d/job/live", headers=headers)
             (page,) = set(Client.instances) - before
             found["page_may_change"][user] = Client.instances[page].request.scope["may_change"]
+            found["why_read_only"][user] = why_read_only(Client.instances[page].request)
         found["export"] = export_on_the_page(http, tokens, long_dataset(folder / "data/job"))
         writing = [route for route in routes_of(app) if not route.startswith(("GET ", "OPTIONS "))]
         for route in sorted(writing, key=lambda route: route == "DELETE /api/jobs/{job}"):

@@ -1,13 +1,19 @@
 """Who is let in: tokens and roles, sessions of browsers, other sites' pages, and what is kept of a token."""
 
+import errno
+import hashlib
+import os
 import re
 import stat
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from html import unescape
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
+from fastapi import FastAPI
 from starlette.testclient import TestClient
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
@@ -37,7 +43,8 @@ def http(tmp_path: Path, store: TokenStore) -> TestClient:
     async def socket(ws: WebSocket) -> None:
         await ws.accept()
         await ws.send_text(ws.scope["principal"].name)
-        await ws.close()
+        async for text in ws.iter_text():
+            await ws.send_text(text)
 
     return TestClient(app, base_url=HERE, follow_redirects=False)
 
@@ -119,9 +126,37 @@ def test_a_browser_logs_in_and_out(http: TestClient, store: TokenStore, tmp_path
     assert http.post("/logout", headers={"Origin": HERE}).status_code == 303
     assert http.get("/jobs").status_code == 401
     http.cookies.update(old)
+    assert http.get("/jobs").status_code == 401, "the session has ended on the server"
+    http.cookies.clear()
+    http.post("/login", data={"token": token}, headers={"Origin": HERE})
     assert http.get("/jobs").status_code == 200
     store.revoke("ann")
     assert http.get("/jobs").status_code == 401, "a session ends with its token"
+
+
+def test_sessions_outlast_the_service_and_end_one_by_one(store: TokenStore) -> None:
+    token = store.make("ann", "read")
+    ended, old, kept = (store.open_session(token) for _ in range(3))
+    store.end_session(ended)
+    os.utime(next(store.path.parent.glob(f"*/{hashlib.sha256(old.encode()).hexdigest()}")), (0, 0))
+    restarted = TokenStore(store.path)
+    assert [bool(restarted.who_by_session(each)) for each in (ended, old, kept)] == [False, False, True]
+
+
+def test_sessions_need_no_writable_folder_of_tokens(store: TokenStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    token = store.make("ann", "read")
+    monkeypatch.setattr(Path, "mkdir", Mock(side_effect=OSError(errno.EROFS, "Read-only file system")))
+    cookie = store.open_session(token)
+    assert store.who_by_session(cookie).name == "ann"
+    store.end_session(cookie)
+    assert store.who_by_session(cookie) is None
+
+
+def test_a_link_keeps_its_query_through_the_login(http: TestClient, store: TokenStore) -> None:
+    link = f"/d/my%20films/browse?q=a%26b+%C3%A4&rules={'x' * 2000}"
+    form = http.get(link, headers={"Accept": "text/html"}, follow_redirects=True).text
+    fields = {"token": store.make("ann", "read"), "next": unescape(re.search(r'name="next" value="(.*)"', form)[1])}
+    assert http.post("/login", data=fields, headers={"Origin": HERE}).headers["location"] == link
 
 
 @pytest.mark.parametrize(
@@ -146,7 +181,7 @@ def test_another_sites_page_cannot_use_the_session(
             pass
 
 
-def test_a_socket_needs_a_session_too(http: TestClient, store: TokenStore) -> None:
+def test_a_socket_needs_a_session_and_ends_with_it(http: TestClient, store: TokenStore) -> None:
     with pytest.raises(WebSocketDisconnect), http.websocket_connect("/socket"):
         pass
     http.post("/login", data={"token": store.make("ann", "read")}, headers={"Origin": HERE})
@@ -154,6 +189,12 @@ def test_a_socket_needs_a_session_too(http: TestClient, store: TokenStore) -> No
     here = {"Origin": "https://testserver", "Host": "testserver"}  # where starlette's client says it connects to
     with http.websocket_connect("/socket", headers={**here, "Cookie": cookies}) as socket:
         assert socket.receive_text() == "ann"
+        socket.send_text("save")
+        assert socket.receive_text() == "save"
+        http.post("/logout", headers={"Origin": HERE})
+        socket.send_text("save")
+        with pytest.raises(WebSocketDisconnect):
+            socket.receive_text()
 
 
 def test_on_this_machine_no_token_is_needed_but_other_sites_stay_out(tmp_path: Path) -> None:
@@ -225,7 +266,7 @@ def served(store: TokenStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *
     return TestClient(apps[0], base_url="http://localhost", follow_redirects=False)
 
 
-def test_on_loopback_a_presented_token_is_checked(
+def test_on_loopback_every_request_needs_a_token_once_one_is_made(
     store: TokenStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     http, here = served(store, tmp_path, monkeypatch), {"Origin": "http://localhost"}
@@ -234,13 +275,27 @@ def test_on_loopback_a_presented_token_is_checked(
     assert http.get("/api/jobs", headers=bearer("wrong")).status_code == 401
     assert http.get("/api/jobs", headers=bearer(reader)).status_code == 200
     assert "needs the role submit" in http.post("/api/jobs", headers=bearer(reader), json={}).text
-    assert http.post("/api/jobs/x/cancel").status_code == 404, "no token is needed"
+    assert http.post("/api/jobs/x/cancel").status_code == 401
     assert http.get("/api/jobs", headers={"Host": "other.example"}).status_code == 400
     http.post("/login", data={"token": reader}, headers=here)
     assert "needs the role submit" in http.post("/api/jobs", headers=here, json={}).text
     store.revoke("rita")
     assert http.get("/api/jobs", headers=bearer(reader)).status_code == 401
-    assert [http.get("/api/jobs").status_code for _ in range(2)] == [401, 200], "the dead session is dropped"
+    assert [http.get("/api/jobs").status_code for _ in range(2)] == [401, 401], "revoking the last opens nothing"
+
+
+def test_the_dashboard_needs_a_token_too_once_one_is_made(
+    store: TokenStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app = FastAPI()
+    app.get("/")(lambda: "the datasets")
+    monkeypatch.setenv("CLIPMILL_TOKENS", str(store.path))
+    monkeypatch.setattr("pipelines.dashboard.server.serve", lambda *_, guard, **__: guard(app))
+    assert CliRunner().invoke(main, ["dashboard", str(tmp_path), "--port", "0"]).exit_code == 0
+    http = TestClient(app)
+    assert http.get("/").status_code == 200
+    token = store.make("ann", "read")
+    assert [http.get("/", headers=each).status_code for each in ({}, bearer(token))] == [401, 200]
 
 
 def test_require_token_holds_on_loopback(store: TokenStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -34,6 +34,8 @@ def test_every_route_that_writes_refuses_all_but_the_owner_and_admins(answers: d
 
 def test_the_buttons_of_a_page_may_write_only_for_the_owner_and_admins(answers: dict[str, Any]) -> None:
     assert answers["page_may_change"] == {"reader": False, "stranger": False, "owner": True, "admin": True}
+    assert "token is read-only" in answers["why_read_only"]["reader"]
+    assert answers["why_read_only"]["stranger"] == "job is owner's; only they or an admin may do that"
 
 
 def test_the_owner_writes_the_export_that_the_page_previews(answers: dict[str, Any]) -> None:

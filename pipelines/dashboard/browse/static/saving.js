@@ -114,7 +114,7 @@ export async function sendAndShow(change) {
 }
 
 export function allowed() {
-  if (!SETTINGS.mayChange) toast("this token is read-only: editing needs the role submit", { bad: true });
+  if (!SETTINGS.mayChange) toast(SETTINGS.whyReadOnly, { bad: true });
   return SETTINGS.mayChange;
 }
 
