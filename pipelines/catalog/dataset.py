@@ -189,9 +189,14 @@ class Dataset:
             return file.read(columns, whole, encoded)
 
 
+def is_dataset(dataset: Dataset) -> bool:
+    """Return whether a job or a merge has begun to write there."""
+    return any(map(dataset.storage.exists, ("job.yaml", "sources", "clips")))
+
+
 def check_is_dataset(dataset: Dataset) -> None:
     """Raises DatasetError if there is nothing, or a folder of anything else."""
-    if any(map(dataset.storage.exists, ("job.yaml", "sources", "clips"))):
+    if is_dataset(dataset):
         return
     if not dataset.storage.exists():
         raise DatasetError(f"{dataset} does not exist")

@@ -17,10 +17,12 @@ from contextlib import ExitStack, contextmanager
 
 from curation.storage.attempts import lost_files, revoke_runs
 from curation.storage.store_cache import afresh, as_listed
+from curation.stored_records import DamagedRecord
 from pipelines import hooks
 from pipelines.catalog.dataset import Dataset, check_is_dataset
+from pipelines.catalog.migrations.run import migrate, needs_migration, stored_format
 from pipelines.catalog.tables.commit import finish_compaction
-from pipelines.catalog.tables.locks import Busy, exclusive, tables_locked
+from pipelines.catalog.tables.locks import UNWRITABLE, Busy, exclusive, tables_locked
 from pipelines.catalog.tables.unfinished import HELD, JOB, MERGE, PRUNING, REMOVAL, WRITES, check_finished
 
 Show = Callable[[str], None]
@@ -46,7 +48,7 @@ os.register_at_fork(after_in_child=_open.__init__)  # type: ignore[misc]
 def transaction(
     dataset: Dataset, *, tables: bool = False, resumes: Collection[str] = (), show: Show = log.info
 ) -> Iterator[list[str]]:
-    """Lock the dataset, finish what was interrupted, and give a list of warnings. Transactions may be nested.
+    """Lock and migrate the dataset, finish what was interrupted, and give a list of warnings. It may be nested.
 
     Whoever also needs a catalog's lock takes it after `tables`, and before a transaction without them.
 
@@ -68,6 +70,7 @@ def transaction(
         elif not tables and uri not in _open.choices:
             locks.enter_context(_choices_locked(dataset))
             locks.enter_context(_among(_open.choices, uri))
+            _migrate(dataset)
         warnings = hooks.call("after_storing", dataset) if follows else []
         yield warnings
         if follows and dataset.storage.exists(HELD):
@@ -85,6 +88,7 @@ def open_for_reading(dataset: Dataset, *, settled: bool = False) -> None:
     uri = dataset.storage.uri
     if uri in _open.choices | _open.recovering:
         return
+    stored_format(dataset.storage)  # refuses a newer one
     undo_late_deletions(dataset)
     is_own = uri in _open.tables  # that transaction has recovered, and the work that is unfinished now is its own
     if settled and not is_own and dataset.storage.exists(REMOVAL):
@@ -108,6 +112,7 @@ def undo_late_deletions(dataset: Dataset) -> None:
 
 def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> None:
     revoke_runs(dataset.storage)  # a killed command can have left workers behind
+    _migrate(dataset)
     finish_compaction(dataset)  # also without a plan, to delete the files that were staged for one
     if dataset.storage.exists(REMOVAL):
         show("finishing an interrupted removal")
@@ -118,6 +123,18 @@ def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> None:
         hooks.call("finish_pruning", dataset, show)
     if MERGE not in resumes:
         check_finished(dataset)
+
+
+def _migrate(dataset: Dataset) -> None:
+    """A damaged record or a full disk must not stop a takedown or a prune. The next transaction then tries again."""
+    try:
+        if needs_migration(dataset):
+            with exclusive(dataset.storage):
+                migrate(dataset.storage)
+    except (DamagedRecord, OSError) as error:
+        if isinstance(error, OSError) and error.errno not in UNWRITABLE:
+            raise
+        log.debug("%s is not migrated yet: %s", dataset, error)
 
 
 def _finish_choices(dataset: Dataset) -> None:

@@ -18,6 +18,7 @@ from curation.fetch.store_urls import unsigned
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 from curation.url_secrets import MAY_HAVE_SECRETS
+from pipelines.catalog.migrations.run import read_migrated
 
 NAME = "partition.json"
 _HASH_BYTES = 8
@@ -94,10 +95,10 @@ def write_seen(storage: Storage, seen: Seen, hashes_secrets: bool = False) -> No
 
 
 def hashes_secrets(dataset: str) -> bool:
-    """Whether a partition was begun by 0.6 or earlier, whose hash covered whole URLs. Its videos must stay in it."""
+    """Whether a partition's videos were divided by their whole URLs. They must stay in it."""
     try:
         storage = Storage(dataset)
-        return bool(parse_record(dict, storage.read(NAME), storage.url(NAME)).get("hashes_secrets", True))
+        return bool(parse_record(dict, read_migrated(storage, NAME), storage.url(NAME)).get("hashes_secrets"))
     except NewerFormat:  # it may divide the videos in another way
         raise
     except (OSError, ValueError, ImportError):

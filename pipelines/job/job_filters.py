@@ -5,6 +5,7 @@ from typing import Any, NamedTuple
 
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.errors import Refused
 from pipelines.spec import Spec
 
@@ -31,7 +32,7 @@ def asked_filters(spec: Spec) -> dict[str, Any]:
 def read_job_filters(storage: Storage) -> JobFilters | None:
     """Raises Refused if the file is damaged."""
     try:
-        return parse_record(JobFilters, storage.read(NAME), storage.url(NAME))
+        return parse_record(JobFilters, read_migrated(storage, NAME), storage.url(NAME))
     except FileNotFoundError:
         return None
     except DamagedRecord:
@@ -40,9 +41,3 @@ def read_job_filters(storage: Storage) -> JobFilters | None:
 
 def write_job_filters(storage: Storage, filters: JobFilters) -> None:
     storage.write(NAME, json.dumps(filters._asdict()).encode())
-
-
-def note_earlier_filters(storage: Storage, former: Spec) -> None:
-    """Note the filters of a job that an earlier release has finished, before `job.yaml` is replaced."""
-    if read_job_filters(storage) is None and storage.exists("report.html"):
-        write_job_filters(storage, JobFilters(former.decision.name, asked_filters(former), None))

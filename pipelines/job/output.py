@@ -16,12 +16,13 @@ from curation.dataset.steps import discard_steps
 from curation.fetch.store_urls import are_same
 from curation.storage import attempts, locks
 from curation.storage.storage import DESKTOP_FILES, Storage
+from curation.stored_records import NewerFormat
 from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.migrations.run import FORMAT_FILE, read_migrated
 from pipelines.catalog.tables.locks import TABLES_LOCK, tables_locked
 from pipelines.catalog.tables.unfinished import JOB
 from pipelines.catalog.transaction import transaction
 from pipelines.errors import Refused
-from pipelines.job.job_filters import note_earlier_filters
 from pipelines.job.lowered_minimum import note_lowered
 from pipelines.job.status.live import NAME as LIVE
 from pipelines.spec import Spec, SpecError, parse_spec
@@ -29,7 +30,7 @@ from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.former_models import with_text_detector
 
 _T = TypeVar("_T")
-_IGNORED = (TABLES_LOCK, locks.NAME, attempts.PREFIX, *DESKTOP_FILES)
+_IGNORED = (FORMAT_FILE, TABLES_LOCK, locks.NAME, attempts.PREFIX, *DESKTOP_FILES)
 
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
 _FREE_KEYS = (
@@ -64,8 +65,7 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
         if is_new and storage.is_local and not all(name.startswith(_IGNORED) for name in os.listdir(storage.path())):
             raise Refused(f"{spec.output} is not empty and holds no job.yaml; choose another output folder")
         with job_transaction(Dataset(storage.root), resumes=[JOB]):
-            if former := _former_job(spec, storage, add):
-                note_earlier_filters(storage, former)
+            former = _former_job(spec, storage, add)
             if former and spec.clips.min < former.clips.min:
                 note_lowered(storage, former.clips.min, spec.clips.min)
             storage.write("job.yaml", spec.as_yaml().encode())
@@ -79,7 +79,7 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
 def _former_job(spec: Spec, storage: Storage, add: bool) -> Spec | None:
     """Return the job that the folder holds. Raises Refused if this spec cannot resume it."""
     try:
-        theirs = read_yaml(storage.read("job.yaml"))
+        theirs = read_yaml(read_migrated(storage, "job.yaml"))
     except FileNotFoundError:
         return None
     differing = _differences(_completed(theirs), read_yaml(spec.as_yaml()))
@@ -172,6 +172,7 @@ def traceless(spec: Spec) -> Iterator[None]:
         with suppress(OSError, Refused):
             with locked(storage):  # else another run is at work here by now
                 if not storage.list("sources"):
+                    storage.remove(FORMAT_FILE)
                     storage.remove("job.yaml")
                     storage.remove(LIVE)
                     discard_steps(storage)
@@ -226,6 +227,6 @@ def _refusing(context: AbstractContextManager[_T]) -> Iterator[_T]:
     with ExitStack() as stack:
         try:
             given = stack.enter_context(context)
-        except (DatasetError, SchemaError) as error:
+        except (DatasetError, SchemaError, NewerFormat) as error:
             raise Refused(str(error)) from None
         yield given

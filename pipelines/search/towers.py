@@ -21,6 +21,7 @@ from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, load, name_of
 from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.migrations.run import read_migrated
 
 
 def digest_of(data: bytes) -> str:
@@ -87,7 +88,7 @@ def _load(dataset: Dataset, model: str) -> Any:
     if retired := retired_model(model):
         command = f"clipmill score {shlex.quote(str(dataset))} --set {shlex.quote(retired.renewal)}"
         raise WeightsUnavailable(f"it is retired; `{command}` embeds the clips again")
-    models = (read_yaml(dataset.storage.read("job.yaml")) or {}).get("models", {})
+    models = (read_yaml(read_migrated(dataset.storage, "job.yaml")) or {}).get("models", {})
     role = models.get("roles", {}).get("similarity", {})
     given = {key: value for key, value in role.items() if value is not None}
     choice = choose(models.get("profile", "off"), {"similarity": given} if given else {}).get("similarity")

@@ -14,6 +14,7 @@ from curation.fetch.location import local_path
 from curation.lists.as_written import fault, fitted, shown
 from curation.storage.storage import Storage
 from curation.url_secrets import PublicError
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.spec._job import Spec
 
 
@@ -55,9 +56,12 @@ def read_spec(path: str | Path) -> Spec:
 
 def read_yaml(path: str | Path) -> Any:
     """The data of a YAML file, at a path or a URL. Raises SpecError."""
-    local = local_path(str(path))
+    local, (folder, _, name) = local_path(str(path)), str(path).rpartition("/")
     try:
-        text = Storage(path).read("") if local is None else Path(local).read_bytes()
+        if name == "job.yaml" and (dataset := Storage(folder or ".")).exists("sources"):
+            text = read_migrated(dataset, name)
+        else:
+            text = Storage(path).read("") if local is None else Path(local).read_bytes()
     except FileNotFoundError:
         raise SpecError(f"{path}: No such file or directory") from None
     except (OSError, ValueError, ImportError) as error:  # the last two: fsspec has no file system for the URL

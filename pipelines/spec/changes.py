@@ -9,6 +9,7 @@ from curation.rules.rules import RULE_KEYS
 from curation.storage.storage import Storage
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.spec._fields import fields_by_name
 from pipelines.spec._job import Spec
 from pipelines.spec._models import Models
@@ -36,7 +37,7 @@ def stored_job(dataset: str) -> dict[str, Any]:
     """The data in a dataset's `job.yaml`. Raises SpecError."""
     where = f"{dataset.rstrip('/')}/job.yaml"
     try:
-        data = read_yaml_text(Storage(dataset).read("job.yaml"), where)
+        data = read_yaml_text(read_migrated(Storage(dataset), "job.yaml"), where)
     except FileNotFoundError:
         raise SpecError(f"{dataset} is not a dataset: it has no job.yaml") from None
     except (OSError, ValueError, ImportError) as error:

@@ -39,6 +39,7 @@ from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, VERSION, PartedRows, fraction_of, write_parts
 from pipelines.catalog.decisions._parts import DecisionPart as DecisionPart
 from pipelines.catalog.decisions._parts import write_unsaved as write_unsaved
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.score_table import text
@@ -77,7 +78,7 @@ def saved_name(dataset: Dataset, name: str) -> str | None:
     if name not in presets.names():
         return None
     try:
-        job = read_yaml(dataset.storage.read("job.yaml"))["decision"]
+        job = read_yaml(read_migrated(dataset.storage, "job.yaml"))["decision"]
         saved = read_yaml(_record(dataset, check_name(job["name"])))
         has_rules = job["rules"].keys() & presets.read(name)["rules"].keys() <= saved["rules"].keys()
         has_crop = job["crop"] != "auto" or saved.get("crop") == "auto"

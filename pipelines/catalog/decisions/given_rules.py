@@ -20,6 +20,7 @@ from curation.rules.sampling_rules import COPIES
 from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import names, read_decision, saved_name
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.verdicts.reasons import judged_score, read_for
 
@@ -57,7 +58,7 @@ def with_job_rules(preset: str, rules: Rules, dataset: Dataset, scores: Scores, 
         return rules
     name = "default"
     with suppress(FileNotFoundError, ValueError, KeyError, TypeError):  # a merged dataset has no job
-        name = read_yaml(dataset.storage.read("job.yaml"))["decision"]["name"]
+        name = read_yaml(read_migrated(dataset.storage, "job.yaml"))["decision"]["name"]
     if not saved_name(dataset, name):
         return rules
     combined = presets.on_top_of(parse_rules(read_decision(dataset, name), scores=scores.filterable), rules)

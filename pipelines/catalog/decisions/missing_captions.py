@@ -7,6 +7,7 @@ from curation.data_files import read_yaml
 from curation.scorers.captions.kinds import CAPTIONS
 from curation.weights.implementations import PROFILES
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.migrations.run import read_migrated
 
 _SMALL_CAPTIONER = "models.roles.caption_spatial=smolvlm2_500m_cautious"
 
@@ -29,7 +30,7 @@ def missing_captions_note(dataset: Dataset, decision: str, clips: int) -> str:
 
 def _has_captioner(dataset: Dataset) -> bool:
     try:
-        models = read_yaml(dataset.storage.read("job.yaml"))["models"]
+        models = read_yaml(read_migrated(dataset.storage, "job.yaml"))["models"]
         roles = {**PROFILES.get(models.get("profile"), {}), **(models.get("roles") or {})}
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return False

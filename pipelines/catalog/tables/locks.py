@@ -16,7 +16,7 @@ from pipelines.catalog.dataset import DatasetError
 
 TABLES_LOCK = ".lease.lock"
 _FILE, _FOLDER = ".decisions.lock", "decisions"
-_UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES, errno.EPERM)  # `prune` must work on a full disk
+UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES, errno.EPERM)  # `prune` must work on a full disk
 
 _threads: dict[str, threading.RLock] = {}  # by dataset
 _held: set[str] = set()
@@ -58,7 +58,7 @@ def tables_locked(storage: Storage) -> Iterator[None]:
         except Held as error:
             raise Busy(f"{storage.root}: {error}") from None
         except OSError as error:
-            if error.errno not in _UNWRITABLE or not shares_locks(storage):
+            if error.errno not in UNWRITABLE or not shares_locks(storage):
                 raise
             log.warning("%s: cannot be locked (%s); runs on other machines are not kept out", storage.root, error)
         if any(name.startswith(PREFIX) for name in storage.names(_FOLDER)):

@@ -15,6 +15,7 @@ from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from pipelines.catalog.dataset import SCORED, Dataset
+from pipelines.catalog.migrations.user_cache import delete_cached
 from pipelines.catalog.rows.journal import forget
 from pipelines.catalog.tables.change import Change, Complete, unchanged
 from pipelines.catalog.tables.commit import finish_compaction
@@ -34,7 +35,6 @@ from pipelines.inputs.upload_captions import UploadedCaptions
 from pipelines.inputs.uploads import delete_uploads, upload_name, uploads_with_content
 from pipelines.search.examples import image_answers
 from pipelines.search.index import update_index
-from pipelines.search.user_cache import delete_cached
 from pipelines.spec import SpecError
 from pipelines.spec.changes import resolve
 from pipelines.store.commit import compact

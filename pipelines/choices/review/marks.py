@@ -32,6 +32,7 @@ from curation.scorers.overlays.scorer import Overlays
 from curation.stored_records import parse_record
 from curation.video.clip_frames import sample_luma
 from pipelines.catalog.dataset import Dataset, check_is_dataset
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.outputs import removals, write_unless_removed
 from pipelines.catalog.rows.corrected_overlays import Sides, is_centred_in, mark_sides
 from pipelines.catalog.rows.journal import OVERLAY, YES, Change, Edits
@@ -146,13 +147,13 @@ class MarkCache:
 def read_cache(dataset: Dataset) -> MarkCache:
     """Return an empty cache if the file is missing or damaged. Raises NewerFormat."""
     try:
-        saved = parse_record(dict, dataset.storage.read(FILE), dataset.storage.url(FILE))
+        saved = parse_record(dict, read_migrated(dataset.storage, FILE), dataset.storage.url(FILE))
         templates = [
             Template(np.array(detail, np.float32), Box(*box), tuple(shape), scenes)
             for detail, box, shape, scenes in saved["templates"]
         ]
-        examples = _decoded(saved["examples" if "examples" in saved else "searched"])
-        return MarkCache(_decoded(saved["searched"]), examples, templates, list(map(_decoded, saved["showing"])))
+        showing = list(map(_decoded, saved["showing"]))
+        return MarkCache(_decoded(saved["searched"]), _decoded(saved["examples"]), templates, showing)
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return MarkCache()
 
@@ -173,9 +174,8 @@ def _encoded(numbers: np.ndarray) -> str:
     return base64.b64encode(numbers.astype("<u8").tobytes()).decode()
 
 
-def _decoded(saved: str | list[str]) -> np.ndarray:
-    """Releases up to 0.7 listed whole ids."""
-    return numbers_of(saved) if isinstance(saved, list) else np.frombuffer(base64.b64decode(saved), "<u8")
+def _decoded(saved: str) -> np.ndarray:
+    return np.frombuffer(base64.b64decode(saved), "<u8")
 
 
 # ----------------------------------------------------------------------------------------------------------------------

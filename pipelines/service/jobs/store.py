@@ -15,6 +15,7 @@ from curation.storage.storage import Storage
 from curation.stored_records import parse_record
 from curation.url_secrets import PublicError, public, without_secrets
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.inputs.sources import absolute
 from pipelines.inputs.upload_captions import FOLDER as UPLOADS
 from pipelines.inputs.upload_captions import end_upload
@@ -89,7 +90,8 @@ class JobStore:
 
     def spec(self, job: str) -> Spec:
         try:
-            return parse_spec(read_yaml_text(self.storage(job).read("job.yaml"), f"{job}/job.yaml"), f"{job}/job.yaml")
+            where = f"{job}/job.yaml"
+            return parse_spec(read_yaml_text(read_migrated(self.storage(job), "job.yaml"), where), where)
         except (OSError, SpecError) as error:
             raise JobError(500, f"{job}: its spec cannot be read ({error})") from None
 

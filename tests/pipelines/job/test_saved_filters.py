@@ -8,6 +8,7 @@ import pytest
 import clipmill
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.migrations.run import FORMAT_FILE
 from pipelines.errors import Refused
 from pipelines.job.job_filters import NAME
 from pipelines.job.saved_rules import saved_rules
@@ -51,6 +52,7 @@ def out(videos, tmp_path):
 def test_they_stay_through_every_rerun(videos, out, is_of_a_release):
     if is_of_a_release:
         (out / NAME).unlink()
+        (out / FORMAT_FILE).unlink()
         (out / "report.html").touch()
     for add in (False, True):
         (said,) = run(videos, out, add=add)

@@ -30,7 +30,7 @@ from tests.pipelines.together.test_shared_files import take_spans
 from tests.synthetic import make_dataset
 from tests.test_imports import imported, modules
 
-CHOICES = ("decisions", "edits", "sets")
+CHOICES = ("decisions", "edits", "sets", "format.json")
 DERIVED = ("shards", "statistics", "report.html", "dataset.json", "dependents", "cache", "progress.json")
 """Exports, reports, caches and notes, which change no clip and no choice."""
 

@@ -1,0 +1,62 @@
+"""The numbered migrations of a dataset. Add one at the end of `STEPS`, and never change one that was released."""
+
+import base64
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+
+from curation.data_files import read_yaml
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.scores.clip_ids import id_numbers
+
+Record = dict[str, Any]
+
+
+class Step(NamedTuple):
+    """A change of one JSON or YAML file of a dataset.
+
+    Attributes:
+        migrate: returns the record in today's form, or None if it has that form. It writes nothing. It may read other
+            files, in whichever form they are, but no more of the tables than their footers or one file.
+        creates: it runs if the file is missing, on an empty record. Otherwise it runs if the file is there.
+    """
+
+    file: str
+    migrate: Callable[[Record, Dataset], Record | None]
+    creates: bool = False
+
+
+def _filters_of_finished_job(_: Record, dataset: Dataset) -> Record | None:
+    """Up to 0.4, a job did not note the filters that it gave its decision. They are those of its spec."""
+    if not all(map(dataset.storage.exists, ("job.yaml", "report.html"))):
+        return None
+    decision = read_yaml(dataset.storage.read("job.yaml"))["decision"]
+    asked = decision["rules"] | {"crop": decision.get("crop") or "off"}
+    return {"decision": decision["name"], "asked": asked, "saved": None}
+
+
+def _partition_by_whole_urls(partition: Record, _: Dataset) -> Record | None:
+    """Up to 0.6, a URL's signature counted for its partition. The videos must stay in theirs."""
+    return None if "hashes_secrets" in partition else partition | {"hashes_secrets": True}
+
+
+def _marks_by_number(marks: Record, _: Dataset) -> Record | None:
+    """Up to 0.7, the cache of recurring marks listed whole ids, and not which of them were its examples."""
+
+    def encoded(clip_ids: list[str]) -> str:
+        numbers = id_numbers(pa.chunked_array([clip_ids], pa.string()))
+        return base64.b64encode(numbers.astype("<u8").tobytes()).decode()
+
+    if not isinstance(marks["searched"], list):
+        return None
+    searched = encoded(marks["searched"])
+    return marks | {"searched": searched, "examples": searched, "showing": list(map(encoded, marks["showing"]))}
+
+
+STEPS = {
+    2: Step(".job-filters.json", _filters_of_finished_job, creates=True),
+    3: Step("partition.json", _partition_by_whole_urls),
+    4: Step("cache/marks.json", _marks_by_number),
+}
+"""By the format that each leads to."""
