@@ -117,7 +117,7 @@ class Network:
 def wait_in_browse(page: Page, condition: str) -> None:
     """Wait for a condition on what Browse's modules `unsaved` and `order` export."""
     modules = page.evaluate_handle("""() => {
-        const main = document.querySelector('script[src$="/browse/main.js"]').src;
+        const main = document.querySelector('script[src$="/browse/static/main.js"]').src;
         return Promise.all(["unsaved.js", "order.js"].map((name) => import(new URL(name, main))));
     }""")
     page.wait_for_function(f"([unsaved, order]) => {condition}", arg=modules)

@@ -4,7 +4,7 @@ import { SETTINGS } from "../../common/static/settings.js";
 
 // The library is large, and loads while the server reads the curves.
 // biome-ignore lint/correctness/noUnresolvedImports: static_files.py serves it from NiceGUI's folder
-const loading = import("../echarts/index.js");
+const loading = import("../../echarts/index.js");
 let echarts;
 const SNAP_PX = 8;
 const FEW_POINTS = 60;
