@@ -141,6 +141,18 @@ class Versions:
         """Return the version of the newest export, if that is complete."""
         return next((index["version"] for index in self.listing().values()), None)
 
+    def has_only_listed_tars(self) -> bool:
+        """Return false if somebody has added, deleted or repacked a tar of the newest export."""
+        listing = self.listing()
+        for split in listing or ("", *SPLITS):
+            stamps = self.storage.stamps(inside(self.export, split))
+            sizes = {name: size for name, (size, *_) in stamps.items() if name.endswith(TAR)}
+            if listing and sizes != {entry["url"]: entry["filesize"] for entry in listing[split]["shardlist"]}:
+                return False
+            if not all(name.removesuffix(TAR).isdecimal() for name in sizes):
+                return False
+        return True
+
     def held_shards(self) -> set[str]:
         """Return the ids of the shards that must not be lost."""
         return set().union(*self.held_by_path().values())

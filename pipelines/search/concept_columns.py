@@ -254,14 +254,16 @@ def _rewrite(
     if not files:
         return
     calls = ((dataset.storage.uri, name, schema, model, scorers) for name in files)
-    for done, _ in enumerate(wide_tasks(_write_file, calls), 1):
-        show_step("scoring concepts", done, len(files))
-    replace_tables(dataset, dataset.part_files("clips"), dataset.source_files())
+    digests: dict[str, str] = {}
+    for name, digest in zip(files, wide_tasks(_write_file, calls), strict=True):
+        digests[name] = digest
+        show_step("scoring concepts", len(digests), len(files))
+    replace_tables(dataset, dataset.part_files("clips"), digests, dataset.source_files())
 
 
-def _write_file(root: str, name: str, schema: pa.Schema, model: str, scorers: Sequence[_Scorer]) -> None:
+def _write_file(root: str, name: str, schema: pa.Schema, model: str, scorers: Sequence[_Scorer]) -> str:
     dataset, columns = Dataset(root), {}
     with dataset.local_clip_file(name) as path:
         if scorers:
             columns = _columns(scorers, read_table(path, ["clip_id", "gate"]), Rounded.of_file(path, model))
-        stage_file(dataset.storage, "clips", name, with_columns(path, schema, columns))
+        return stage_file(dataset.storage, "clips", name, with_columns(path, schema, columns))

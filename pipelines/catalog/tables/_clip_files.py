@@ -53,10 +53,12 @@ class OtherColumns(Exception):
 
 
 class StagedClips(NamedTuple):
-    """The files that the table is to have, also those that stay, and the tars that their rows point to."""
+    """The files that the table is to have, also those that stay; the tars that their rows point to; and a hash of
+    each new file."""
 
     names: list[str]
     media: set[str]
+    digests: dict[str, str]
 
 
 class _Stored(NamedTuple):
@@ -75,11 +77,12 @@ class _Schemas(NamedTuple):
 
 
 class _Written(NamedTuple):
-    """A staged file, its number of rows, and the tars that they point to."""
+    """A staged file, its number of rows, the tars that they point to, and its hash."""
 
     name: str
     rows: int
     media: set[str]
+    digest: str
 
 
 class _Progress:
@@ -116,7 +119,7 @@ def stage_clips(
     schemas = _Schemas(dataset.clip_schema(described), pa.schema(change.columns))
     stored = _find_kept(dataset, con, opened, segments, merged_schema(schemas))
     plan = FilePlan(con, opened + segments, layout)
-    staged, progress = StagedClips(plan.names, set()), _Progress(number(con, "SELECT sum(size) FROM kept"), show)
+    staged, progress = StagedClips(plan.names, set(), {}), _Progress(number(con, "SELECT sum(size) FROM kept"), show)
 
     def calls() -> Iterator[tuple[str, PlannedFile, _Schemas, Complete]]:
         for file in map(plan.file, plan.names):
@@ -131,6 +134,7 @@ def stage_clips(
     results = wide_tasks(_write_file, calls(), write_here) if change.in_tasks else starmap(write_here, calls())
     for written in results:
         staged.media.update(written.media)
+        staged.digests[written.name] = written.digest
         progress.note(written.name, written.rows)
     con.execute("DROP TABLE kept")
     return staged
@@ -220,8 +224,8 @@ def _write_file(
             if progress and rows < file.rows:
                 progress.note(file.name, rows)
 
-    stage_file(storage, "clips", file.name, batches())
-    return _Written(file.name, file.rows, media)
+    digest = stage_file(storage, "clips", file.name, batches())
+    return _Written(file.name, file.rows, media, digest)
 
 
 def _merged_inputs(storage: Storage, file: PlannedFile, schema: pa.Schema) -> Iterator[pa.Table]:

@@ -5,13 +5,16 @@ then `clips/.compaction.json` lists what is to be renamed and deleted. Writing i
 follow it, and the next transaction finishes it. `Storage` syncs each step before the next one begins.
 """
 
+import hashlib
 import json
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 
 import pyarrow as pa
 
 from curation.dataset.column_writer import write_batches
+from curation.dataset.made_from import DIGESTS
 from curation.storage.attempts import restore_lost
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
@@ -21,8 +24,8 @@ _COPIES_AT_ONCE, _DELETIONS_AT_ONCE = 8, 20_000  # of one task
 _NAMED_FOR_CONTENT = re.compile("[0-9a-f]{32}")
 
 
-def stage_file(storage: Storage, table: str, name: str, batches: Iterable[pa.Table]) -> None:
-    """Stream rows into the file that `replace_tables` will give this name in `clips` or `sources`."""
+def stage_file(storage: Storage, table: str, name: str, batches: Iterable[pa.Table]) -> str:
+    """Stream rows into the file that `replace_tables` will give this name in `clips` or `sources`. Returns its hash."""
 
     def until_interrupted() -> Iterator[pa.Table]:
         for batch in batches:
@@ -31,20 +34,37 @@ def stage_file(storage: Storage, table: str, name: str, batches: Iterable[pa.Tab
 
     with storage.new_file(f"{table}/{NEXT}{name}") as file:
         write_batches(file, until_interrupted())
+        file.flush()
+        with open(file.name, "rb") as written:
+            return hashlib.file_digest(written, "sha256").hexdigest()[:32]
 
 
-def replace_tables(dataset: Dataset, clips: list[str] | None, sources: list[str], spent: Sequence[str] = ()) -> None:
+def replace_tables(
+    dataset: Dataset, clips: list[str] | None, digests: Mapping[str, str], sources: list[str], spent: Sequence[str] = ()
+) -> None:
     """Make these files the dataset's only tables, all at once. Those that are new are there with the prefix `NEXT`.
 
-    `clips`: None leaves that table as it is. `spent`: further files of `clips/` to delete.
+    Args:
+        clips: None leaves that table as it is.
+        digests: what `stage_file` has returned for each new file of `clips`.
+        spent: further files of `clips/` to delete.
     """
     if lost := restore_lost(dataset.storage):  # the new files may have been made without it
         raise OSError(f"{dataset.storage.url(lost[0])} was missing for a while; run the same command again")
     plan = {"sources": sources, "delete_sources": sorted(set(dataset.part_files("sources")).difference(sources))}
     if clips is not None:
         plan |= {"rename": clips, "delete": [*sorted(set(dataset.part_files("clips")).difference(clips)), *spent]}
+    if clips and digests:
+        known = _stored_digests(dataset) | dict(digests)
+        plan["digests"] = [f"{name} {known[name]}" for name in clips if name in known]
     dataset.storage.write(COMPACTION, json.dumps(plan).encode())
     finish_compaction(dataset)
+
+
+def _stored_digests(dataset: Dataset) -> dict[str, str]:
+    with suppress(FileNotFoundError, ValueError):  # the files that it had are told apart by having none
+        return dict(line.split() for line in dataset.storage.read(DIGESTS).decode().splitlines())
+    return {}
 
 
 def finish_compaction(dataset: Dataset) -> None:
@@ -63,6 +83,8 @@ def finish_compaction(dataset: Dataset) -> None:
             _in_tasks(storage, _copy_to_final_names, sorted(staged & new), _COPIES_AT_ONCE)
         delete_files(storage, [f"clips/{name}" for name in plan.get("delete", ())])
         delete_files(storage, [f"sources/{name}" for name in plan.get("delete_sources", ())])
+        if "digests" in plan:
+            storage.write(DIGESTS, "".join(f"{line}\n" for line in plan["digests"]).encode())
         storage.remove(COMPACTION)
     delete_files(storage, sorted(staged))
 

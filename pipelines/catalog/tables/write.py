@@ -39,7 +39,7 @@ def write_tables(
         sources = SourceFiles(dataset, without)
         with sources.con:
             clips = stage_clips(dataset, sources.con, change, layout, trusts_schema, show)
-            replace_tables(dataset, clips.names, sources.stage(layout), spent)
+            replace_tables(dataset, clips.names, clips.digests, sources.stage(layout), spent)
         return clips.media
 
     with enough_room():
@@ -53,4 +53,4 @@ def write_sources(dataset: Dataset, layout: Layout, without: pa.Array | None = N
     """Do the same for `sources/` alone."""
     finish_compaction(dataset)
     with enough_room():
-        replace_tables(dataset, None, SourceFiles(dataset, without).stage(layout))
+        replace_tables(dataset, None, {}, SourceFiles(dataset, without).stage(layout))

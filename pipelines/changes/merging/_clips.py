@@ -50,6 +50,7 @@ class StagedClips:
     Attributes:
         files: of each member, those that it has.
         names: of all files of the merged dataset.
+        digests: a hash of each staged one.
         rows: how many the staged ones have.
         giving: the members that these have clips of.
         scored: by column and model, the members whose clips have such a score in them.
@@ -57,6 +58,7 @@ class StagedClips:
 
     files: Files
     names: list[str] = field(default_factory=list)
+    digests: dict[str, str] = field(default_factory=dict)
     rows: int = 0
     giving: set[int] = field(default_factory=set)
     scored: dict[str, dict[str, set[int]]] = field(default_factory=dict)
@@ -118,8 +120,9 @@ class _Shuffle:
         names = list(islice(names_after(staged.names), len(pieces)))
         buckets = zip(names, self.sources.buckets(), pieces, strict=True)
         calls = ((self.merged.storage.uri, *bucket, self.combiner) for bucket in buckets)
-        for done, (rows, giving, scored) in enumerate(wide_tasks(_gather, calls), start=1):
+        for done, (digest, rows, giving, scored) in enumerate(wide_tasks(_gather, calls), start=1):
             self.show("writing tables", done, len(names))
+            staged.digests[names[done - 1]] = digest
             staged.rows += rows
             staged.giving.update(giving)
             for column, model, number in scored:
@@ -180,9 +183,9 @@ def _deserialized(data: bytes) -> pa.Table:
 
 def _gather(
     root: str, name: str, videos: pa.Table, pieces: np.ndarray, combiner: Combiner
-) -> tuple[int, list[int], list[tuple[str, str, int]]]:
-    """Write one bucket. Returns its number of rows, the members that gave them, and each combination of column, model
-    and member."""
+) -> tuple[str, int, list[int], list[tuple[str, str, int]]]:
+    """Write one bucket. Returns its hash, its number of rows, the members that gave them, and each combination of
+    column, model and member."""
     storage, given, scored = Storage(root), Counter[int](), dict[tuple[str, str, int], None]()
 
     def batches() -> Iterator[pa.Table]:
@@ -195,8 +198,8 @@ def _gather(
                     scored[column, row["model"], row["member"]] = None
             yield clips
 
-    stage_file(storage, "clips", name, batches())
-    return given.total(), list(given), list(scored)
+    digest = stage_file(storage, "clips", name, batches())
+    return digest, given.total(), list(given), list(scored)
 
 
 def _in_ranges(

@@ -278,7 +278,7 @@ def _write_tables(
     storage.write("job.yaml", spec.as_yaml().encode())
     before_commit()
     storage.remove(_additions.NAME)
-    replace_tables(dataset, staged.names, source_files)
+    replace_tables(dataset, staged.names, staged.digests, source_files)
     _additions.remember(dataset, members, staged.files)
     models = (_additions.models_of(list(files.values())) for files in staged.files)
     parts = tuple(replace(member.part, models=its) for member, its in zip(members, models, strict=True))

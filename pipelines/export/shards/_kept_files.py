@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tempfile
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
@@ -57,15 +57,25 @@ class KeptPart:
     def storage(self) -> Storage:
         return Storage(self.files[0].root)
 
-    def read(self, split: str) -> pa.Table:
-        """The kept rows of a split; all of them for the split "", that of a decision without splits."""
+    def ids(self, split: str) -> pa.ChunkedArray:
+        """Of the clips that `decided` keeps in a split; of all for the split "", that of a decision without splits."""
         is_kept = pc.field("keep") & (pc.field(COLUMN.name) == split) if split else pc.field("keep")
         columns = ["clip_id", "keep", *([COLUMN.name] if split else [])]
         ids = [chunk for each in self.decided for chunk in each.read(columns).filter(is_kept)["clip_id"].chunks]
-        tables = (rows_of(file, pa.chunked_array(ids, pa.string())) for file in self.files)
-        if len(self.files) == 1 or sum(map(len, ids)) <= _ROWS_IN_MEMORY:
+        return pa.chunked_array(ids, pa.string())
+
+    def read(self, split: str) -> pa.Table:
+        """The kept rows of a split."""
+        ids = self.ids(split)
+        tables = (rows_of(file, ids) for file in self.files)
+        if len(self.files) == 1 or len(ids) <= _ROWS_IN_MEMORY:
             return pa.concat_tables(tables)
         return _memory_mapped(tables)
+
+    def tars(self) -> Counter[str]:
+        """The number of kept clips by `media_file`."""
+        rows = pa.concat_tables(file.read(["clip_id", "media_file"]) for file in self.files)
+        return Counter(rows["media_file"].filter(pc.is_in(rows["clip_id"], self.ids(""))).to_pylist())
 
 
 def _memory_mapped(tables: Iterator[pa.Table]) -> pa.Table:

@@ -11,10 +11,10 @@ from __future__ import annotations
 import hashlib
 import json
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import count, islice
+from itertools import count, groupby, islice
 from math import ceil
 from typing import Any, NamedTuple
 
@@ -23,10 +23,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.clips.delivery import COLUMNS
+from curation.clips.delivery import COLUMNS, OutputFormat
 from curation.dataset.schema import CLIPS
 from curation.dataset.shard_listing import Entry
-from curation.rules.repairs import limit_of
+from curation.rules.repairs import limit_of, masks_overlays
 from curation.storage.storage import TEMPORARY_PREFIX, Storage
 from curation.storage.store_cache import forget_listings
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -51,7 +51,7 @@ from pipelines.export.shards._kept_files import (
     matched_by_name,
     surveyed,
 )
-from pipelines.export.shards._samples import POINTERS, EncodedCopy, Sample, SampleFormat, delivered, samples
+from pipelines.export.shards._samples import POINTERS, RELATIVE, EncodedCopy, Sample, SampleFormat, delivered, samples
 from pipelines.export.shards.layout import (
     GROUPS,
     ShardLimits,
@@ -119,6 +119,21 @@ def spill(
     return pieces
 
 
+IsStored = Callable[[Storage, str, Sequence[Sample]], bool]
+"""Whether the shard at a path without an extension has exactly these samples."""
+
+
+def _is_in_shards(group: Group, split: str, folder: str, format: SampleFormat, is_stored: IsStored) -> bool:
+    """Whether the shards that have a group's clips have just its samples."""
+    storage = group.parts[0].storage
+    rows = pa.concat_tables(each.read(split) for each in group.parts)
+    placed = placed_among(storage, folder, group.shards, rows["clip_id"])
+    if len(placed) < len(rows):
+        return False
+    by_shard = groupby(_in_order(rows, group.parts[0].edited, placed, format), lambda sample: sample.shard)
+    return all(is_stored(storage, f"{folder}/{shard:06d}", list(some)) for shard, some in by_shard)
+
+
 def _in_order(rows: pa.Table, edited: Sequence[pa.Table], placed: pa.Table, format: SampleFormat) -> Iterator[Sample]:
     """Yield the `samples` of these rows. Only their keys are sorted as a whole."""
     shards = placed["shard"].take(pc.index_in(rows["clip_id"], placed["clip_id"]))
@@ -168,7 +183,9 @@ class Plans:
     Attributes:
         record: the decision's, as it was opened.
         schema: of the exported clips.
+        parts: of the kept clips.
         splits: the plan of each split, or of "" for a decision without splits.
+        survey: of all kept clips.
     """
 
     def __init__(self, dataset: Dataset, name: str) -> None:
@@ -183,25 +200,35 @@ class Plans:
             files = clip_parts(dataset, catalog.edits)
         self.schema = exported_schema(files[0].schema if files else dataset.clip_schema(), edited)
         if is_large(dataset):
-            self.splits = self._planned(matched_by_name(files, decided, edited))
+            self._plan(matched_by_name(files, decided, edited))
             if self._total("clips") < self.record["clips"]["kept"]:
-                self.splits = self._planned(matched_by_clips(files, decided, edited))
+                self._plan(matched_by_clips(files, decided, edited))
         else:
-            self.splits = self._planned([KeptPart(files, decided, edited)] if files else [])
+            self._plan([KeptPart(files, decided, edited)] if files else [])
         forget_listings()
         if read_decision(dataset, name) != self.record:
             raise DatasetError(f"{dataset}: decision {name!r} was saved again while it was opened; export again")
         check_none_gone(dataset, self.record, self._total("clips"))
+        self.survey = Survey.sum(plan.survey for plan in self.splits.values())
         scores = sum((Counter(each["stale_scores"]) for each in self._facts()), Counter[str]())
         self.warnings = stale_words(self._total("stale_clips"), scores, str(dataset), name)
         self.warnings += unrepaired_warning(self._total("flawed_captions"), str(dataset), name)
         self.warnings += secrets_warning(self._total("secret_urls"))
 
-    def _planned(self, parts: Sequence[KeptPart]) -> dict[str, SplitPlan]:
+    def sample_format(self, split: str, video: OutputFormat, append: bool) -> SampleFormat:
+        """Return the format of a split's samples."""
+        # Appended samples leave these columns null, so a dataset's first duplicate must not change their format.
+        texts = tuple(column for column in self.survey.texts if not (append and column in RELATIVE))
+        decision, is_any_cropped = self.record, self.splits[split].survey.is_any_cropped
+        masks = masks_overlays(decision)
+        return SampleFormat(decision["name"], limit_of(decision), video, texts, is_any_cropped, append, masks=masks)
+
+    def _plan(self, parts: Sequence[KeptPart]) -> None:
         by_name, limit = {part.name: part for part in parts}, limit_of(self.record)
         common = _digest(_REVISION, self.schema.to_string(), self._stamps["edits"], limit)
         keys = {part.name: _digest(common, self._state(part)) for part in parts}
-        return {
+        self.parts = parts
+        self.splits = {
             split: SplitPlan(self._dataset.storage, folder_of(self.record["name"], split), split, by_name, keys, limit)
             for split in splits_of(self.record) or [""]
         }
@@ -258,9 +285,7 @@ class SplitPlan:
         self, format: SampleFormat, limits: ShardLimits, verify: bool, *, encodes: bool
     ) -> Iterator[tuple[int, Spilled]]:
         """Number and samples of each shard to write, as `write_shard` takes them. `encodes`: some may need that."""
-        self._format = _digest(_REVISION, format, *(part.schema.names for part in islice(self._files.values(), 1)))
-        if format.append and not verify and self._format == self._before["format"]:
-            self._groups = self._unchanged_groups()
+        self._pass_over_unchanged(format, may=format.append and not verify)
         entries = {entry["url"]: entry for group in self._groups for entry in group["entries"]}
         self.unchanged = list(entries.values())
         taken = {number for group in self._groups for number in group["shards"]}
@@ -299,6 +324,23 @@ class SplitPlan:
         for each in self._groups:
             self.codecs.update(dict(each["codecs"]))
         return ((number, Spilled(shards[number], format)) for number in sorted(shards))
+
+    def is_in_shards(self, format: SampleFormat, is_stored: IsStored) -> bool:
+        """Whether every sample is in a shard that has only planned ones. It writes nothing, and `shards` may follow."""
+        self._pass_over_unchanged(format, may=True)
+        taken = {number for group in self._groups for number in group["shards"]}
+        others = sorted(set(shard_numbers(self._storage, self._folder)) - taken)
+        ranges = source_ranges(self._storage, self._folder, others)
+        groups = [
+            Group([self._files[name] for name in names], self._overlapping(names, ranges), "", ())
+            for names in self._new_groups()
+        ]
+        arguments = self._split, self._folder, format, is_stored
+        return all(over_parts(_is_in_shards, groups, *arguments, step="comparing shards", is_wide=True))
+
+    def _pass_over_unchanged(self, format: SampleFormat, *, may: bool) -> None:
+        self._format = _digest(_REVISION, format, *(part.schema.names for part in islice(self._files.values(), 1)))
+        self._groups = self._unchanged_groups() if may and self._format == self._before["format"] else []
 
     def _spill_name(self, number: int) -> str:
         return f"{self._folder}/{TEMPORARY_PREFIX}samples-{number}.parquet"

@@ -41,8 +41,8 @@ _PLACED = pa.schema([("clip_id", pa.string()), ("shard", pa.int32())])
 class ShardLimits(NamedTuple):
     """A new shard is closed before it would exceed one of these."""
 
-    bytes: int
-    clips: int
+    bytes: int = 500 * 10**6
+    clips: int = 1000
 
 
 def appends(storage: Storage, name: str, layout: str) -> bool:

@@ -53,10 +53,15 @@ def chosen_format(
     return chosen
 
 
+def recorded_format(storage: Storage, name: str) -> OutputFormat:
+    """Return the format in which the export of this decision was last written. Raises DatasetError."""
+    return _recorded(storage, f"shards/{name}/{FORMAT}")
+
+
 def has_header_crops(storage: Storage, name: str) -> bool:
     """Return whether the export of this decision was last written with header crops."""
     with suppress(DatasetError):
-        return _recorded(storage, f"shards/{name}/{FORMAT}").header_crop
+        return recorded_format(storage, name).header_crop
     return False
 
 

@@ -6,6 +6,7 @@
     shards/NAME/errors.parquet        clips that could not be exported and why (`ERRORS`); only when there are any
     shards/NAME/summary.parquet       with many shards, what the trainer starts from (`curation.dataset.shard_summary`)
     shards/NAME/groups.json           of a large dataset, which files of clips/ gave which shards
+    shards/NAME/.made-from.json       the state of the dataset that they are of (`curation.dataset.made_from`)
     shards/NAME/README.md             a dataset card
 
 For a decision with a validation split, all but the card are in shards/NAME/train and shards/NAME/validation.
@@ -49,9 +50,10 @@ import pyarrow.parquet as pq
 
 from curation.clips.delivery import AS_STORED, OutputFormat
 from curation.dataset import schema, shard_summary
+from curation.dataset.made_from import OF_SHARDS, made_from, record_export
 from curation.dataset.shard_listing import add_version, check_format, totals, write_listing
 from curation.dataset.versions import Versions
-from curation.rules.repairs import limit_of, masks_overlays, repairs_of
+from curation.rules.repairs import limit_of, repairs_of
 from curation.rules.rules import read_share
 from curation.rules.sampling_rules import SPLIT
 from curation.storage.attempts import TASKS, revoke_runs
@@ -63,9 +65,7 @@ from pipelines.catalog.outputs import as_owner_of_export, removals
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.split import SPLITS, VALIDATION
 from pipelines.export.limits import rendering_limits
-from pipelines.export.shards._kept_files import Survey
 from pipelines.export.shards._plans import Plans, folder_of
-from pipelines.export.shards._samples import RELATIVE, SampleFormat
 from pipelines.export.shards._shard import preserve_if_needed, write_shard
 from pipelines.export.shards.card import NAMES as CARDS
 from pipelines.export.shards.card import OVERRIDE, write_card_of
@@ -83,6 +83,7 @@ ERRORS: pa.Schema = pa.schema(
     ],
     metadata={"clipmill_schema": str(schema.VERSION)},
 )
+_OWN_FILES = (MARKER, FORMAT, OF_SHARDS, OVERRIDE, *CARDS)
 
 
 @dataclass(frozen=True)
@@ -162,6 +163,7 @@ def _export(
 ) -> dict[str, Any]:
     rows = where.storage.stamps("clips")
     removed_before = removals(where.storage)
+    state = made_from(where.storage, name)
     plans = Plans(where, name)
     decision, total = plans.record, plans.record["clips"]["kept"]
     splits = [split for split in plans.splits if split]
@@ -196,28 +198,19 @@ def _export(
     def written(clips: int) -> None:
         show(replace(done, clips=done.clips + clips))
 
-    survey = Survey.sum(plan.survey for plan in plans.splits.values())
     copies = (
         limit_of(decision) is None
         and replace(video, quality=AS_STORED.quality) == AS_STORED
-        and not survey.is_any_rendered
+        and not plans.survey.is_any_rendered
     )
-    # Appended samples leave these columns null, so a dataset's first duplicate must not change their format.
-    texts = tuple(column for column in survey.texts if not (append and column in RELATIVE))
     with _removing_leftovers(storage, folders.values()):
         planned = {}
         # All are planned before any is written: the decision may be saved again meanwhile.
         for split, plan in plans.splits.items():
-            format = SampleFormat(
-                decision["name"],
-                limit_of(decision),
-                video,
-                texts,
-                plan.survey.is_any_cropped,
-                append,
-                masks=masks_overlays(decision),
-            )
+            format = plans.sample_format(split, video, append)
             planned[split] = plan.shards(format, shard_limits, verify, encodes=not copies)
+        if made_from(storage, name) != state:  # the plan may be of neither, which matters once the change is undone
+            state = {}
         for split, folder in folders.items():
             stems = ((f"{folder}/{number:06d}", some) for number, some in planned[split])
             calls = ((storage.uri, stem, some, verify, limits, held.get(stem, ())) for stem, some in stems)
@@ -265,10 +258,10 @@ def _export(
 
     indexes = {split: summary(shards[split], lost[split]) for split in folders}
     if splits:  # by which the trainer knows the held-out videos that have no clip here
-        fraction = read_share(decision["rules"][SPLIT]["rule"]["fraction"], SPLIT)
-        indexes[VALIDATION]["validation_fraction"] = float(fraction)
+        indexes[VALIDATION]["validation_fraction"] = validation_fraction(decision)
     version = add_version(storage, top, indexes)
     versions.settle(indexes, version)
+    record_export(versions, state, version, shard_limits._asdict())
     write_listing(storage, top, indexes)
     codecs = sum((plan.codecs for plan in plans.splits.values()), Counter[str]())
     said = [*codec_warnings(codecs, str(where), name), *plans.warnings]
@@ -281,6 +274,12 @@ def _export(
         one | {key: f"{split}/{one[key]}" for key in ("url", "index")} for split in splits for one in shards[split]
     ]
     return summary(listed, done.errors) | {"version": version, "splits": indexes} | warned
+
+
+def validation_fraction(decision: Mapping[str, Any]) -> float:
+    """Return the fraction of the videos that a decision holds out."""
+    split = decision["rules"].get(SPLIT)
+    return float(read_share(split["rule"]["fraction"], SPLIT)) if split else 0.0
 
 
 @contextmanager
@@ -298,7 +297,7 @@ def _removing_leftovers(storage: Storage, folders: Iterable[str]) -> Iterator[No
 def _remove_others(
     storage: Storage, folder: str, wanted: set[str], held: Mapping[str, set[str]], *, clips_move: bool = False
 ) -> None:
-    stale = [f"{folder}/{name}" for name in set(storage.list(folder)) - {*wanted, MARKER, FORMAT, OVERRIDE, *CARDS}]
+    stale = [f"{folder}/{name}" for name in set(storage.list(folder)) - {*wanted, *_OWN_FILES}]
     for stem in (name.removesuffix(".tar") for name in stale if name.endswith(".tar")):
         preserve_if_needed(storage, stem, held.get(stem, ()), clips_move=clips_move)
     for name in stale:

@@ -315,4 +315,4 @@ def test_nothing_kept_gives_an_empty_but_complete_export(root: Path) -> None:
     decide(str(root), {"motion.coarse": {"min": 1e9}}, "none")
     summary = export(str(root), "none")
     assert summary["clips"] == 0
-    assert [path.name for path in (root / "shards/none").iterdir()] == ["index.json"]
+    assert sorted(path.name for path in (root / "shards/none").iterdir()) == [".made-from.json", "index.json"]

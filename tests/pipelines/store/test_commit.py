@@ -89,7 +89,7 @@ def undisturbed(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 def test_the_canonical_form(undisturbed: dict[str, str], tmp_path: Path) -> None:
     work(tmp_path, list(SOURCES_MADE))
     names = [name for name in undisturbed if not name.startswith("media/")]
-    assert names == ["clips/part-00000.parquet", "sources/part-00000.parquet"]
+    assert names == ["clip-digests.txt", "clips/part-00000.parquet", "sources/part-00000.parquet"]
     clips = pq.read_table(tmp_path / "clips" / "part-00000.parquet")
     assert clips.schema.names == CLIPS.names
     assert clips.schema.metadata == CLIPS.metadata
