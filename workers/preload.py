@@ -1,7 +1,8 @@
 """What the worker of any job imports. A process that is started ahead imports it while it waits for its job."""
 
 import curation.scorers.frames
-import curation.scorers.motion.coarse_flow  # noqa: F401
+import curation.scorers.motion.coarse_flow
+import curation.scorers.overlays.overlays  # noqa: F401
 import workers.process
 import workers.scoring
 import workers.source

@@ -54,6 +54,12 @@ It is also the order in which they run, except that in the source stage those th
 """
 
 
-def built_in_scorers(*, paper_motion: bool) -> list[Scorer]:
-    """Return `SCORERS`. `paper_motion`: measure `motion.coarse` by the paper's method."""
-    return [each.as_paper() if paper_motion and isinstance(each, Motion) else each for each in SCORERS]
+def built_in_scorers(*, paper_motion: bool, ocr: bool = True) -> list[Scorer]:
+    """Return `SCORERS`.
+
+    Args:
+        paper_motion: measure `motion.coarse` by the paper's method.
+        ocr: the search for overlays may use it.
+    """
+    scorers = [each.as_paper() if paper_motion and isinstance(each, Motion) else each for each in SCORERS]
+    return [Overlays(ocr=False) if not ocr and isinstance(each, Overlays) else each for each in scorers]

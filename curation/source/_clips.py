@@ -29,6 +29,7 @@ from curation.scorers.built_in import built_in_scorers
 from curation.scorers.frames import ClipFrames
 from curation.scorers.overlays.crop import aligned_columns
 from curation.scorers.overlays.overlays import SourceLayout
+from curation.scorers.overlays.scorer import Overlays
 from curation.scoring.cropping import cropped_frames
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task, only
@@ -194,11 +195,11 @@ class SharedFrameScorers:
 
     def __init__(self, settings: SourceSettings) -> None:
         self._settings = settings
-        built_in = built_in_scorers(paper_motion=settings.paper_motion)
+        built_in = built_in_scorers(paper_motion=settings.paper_motion, ocr=settings.ocr)
         scorers = [each for each in built_in if settings.motion and each.stage == SOURCE]
-        tasks = [
-            Task(each, tuple(each.columns), {}) for each in scorers if settings.overlays or not each.only_with_role
-        ]
+        if not settings.overlays:
+            scorers = [each for each in scorers if not isinstance(each, Overlays)]
+        tasks = [Task(each, tuple(each.columns), {}) for each in scorers]
         tasks = tasks if settings.columns is None else only(tasks, settings.columns)
         runners = [in_this_process(task, Context(), {}) for task in tasks]
         self._before_crop = [runner for runner in runners if not runner.sees_crop]

@@ -27,7 +27,8 @@ class SourceSettings:
         min_confidence: of a cut, from 0 to 1.
         thresholds: of the `paper` detector's passes; None for its defaults.
         small_frames: keep the 2 fps frames of each clip for the learned flow.
-        overlays: with `motion`, also find logos and subtitles, which loads a text detector.
+        overlays: with `motion`, also find logos and subtitles.
+        ocr: with the help of a text detector.
         crop_limit: of the decision whose crops the scorers see, as for `plan_delivery`; None for whole frames.
         cropped_key_frames: a later stage looks at the first, middle and last frame inside the crop.
         columns: with `motion`, score only these; None for all.
@@ -65,6 +66,7 @@ class SourceSettings:
     rough_key_frames: bool = False
     paper_motion: bool = False
     aligns_crops: bool = False
+    ocr: bool = True
 
     @property
     def decodes_key_frames(self) -> bool:

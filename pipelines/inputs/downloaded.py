@@ -1,5 +1,7 @@
 """What turns out only once videos are downloaded: that two rows are one video, and that a server opts out."""
 
+import shlex
+
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -31,7 +33,7 @@ def overwritten_by_copies(dataset: Dataset) -> dict[str, int]:
     return {rows[source_id]["source_uri"]: rows[source_id]["clips"] for source_id in overwritten}
 
 
-def opt_out_warnings(dataset: Dataset) -> list[str]:
+def opt_out_warnings(dataset: Dataset, decision: str) -> list[str]:
     """Return a line on the videos of a compacted dataset that were curated although they opt out."""
     schema = dataset.clip_schema()
     if opt_out.COLUMN not in schema.names:
@@ -40,9 +42,10 @@ def opt_out_warnings(dataset: Dataset) -> list[str]:
     videos = pc.count_distinct(pa.concat_tables(part.drop_null() for part in parts)["source_id"]).as_py()
     if not videos:
         return []
-    rule = f"{opt_out.COLUMN}: {{not_matches: '*', on_error: keep}}"
+    rules = f"{{extends: {decision}, {opt_out.COLUMN}: {{not_matches: '*', on_error: keep}}}}"
+    decide = f"clipmill decide {shlex.quote(str(dataset))} --rules rules.yaml --name {decision}"
     return [
         f"the C2PA manifests or the servers of {counted(videos, 'video')} opt out of AI training or indexing, as "
-        f"with X-Robots-Tag: noai (see the column {opt_out.COLUMN}). To drop their clips, add the rule `{rule}`; "
-        "--set input.opt_out=skip leaves out further ones"
+        f"with X-Robots-Tag: noai (see the column {opt_out.COLUMN}). To drop their clips, write `{rules}` into "
+        f"rules.yaml and run `{decide}`; --set input.opt_out=skip leaves out further ones"
     ]

@@ -57,7 +57,7 @@ def check_whole(job: Job) -> None:
             way_out = f"Restore them, or run `{repair}` to curate them again"
             raise JobFailed(f"{dataset} is not whole: {'; '.join(verdict.problems)}. {way_out}")
         job.progress.clips = verdict.clips
-        job.progress.warn(opt_out_warnings(dataset))
+        job.progress.warn(opt_out_warnings(dataset, job.spec.decision.name))
 
 
 def decide(job: Job) -> None:

@@ -27,6 +27,7 @@ from curation.scorers.captions import fields
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.concepts.scorer import ROLE, Question, concept_column, prompt_for
 from curation.scorers.motion.scorer import Motion
+from curation.scorers.overlays.scorer import Overlays
 from curation.scoring.column import Column, all_fields
 from curation.scoring.plan import Task, columns_of, given_by, plan, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer, follows_crop
@@ -188,8 +189,8 @@ class Spec(_Section):
         known, column = columns_of(SCORERS), _column_by_field().get(score.replace(".", "_"))
         if column is None or column.column in (on := given_by(self.scoring_tasks())):
             return None
-        if column.role is None and not column.made_of:  # of the source stage, where overlays need OCR
-            return "scores.text is off" if self.scores.motion == "coarse" else f"scores.motion is {self.scores.motion}"
+        if column.role is None and not column.made_of:  # of the source stage
+            return f"scores.motion is {self.scores.motion}"
         if column.role == "text":
             return f"scores.motion is {self.scores.motion}" if "text_area" in on else "scores.text is off"
         if column.made_of and not on.intersection(column.made_of):
@@ -206,7 +207,7 @@ class Spec(_Section):
         if "text" in choices:
             choices["text"] = replace(choices["text"], batch=self.scores.text.batch)
         motion = self.scores.motion != "off"
-        built_in = built_in_scorers(paper_motion=self._has_paper_motion())
+        built_in = built_in_scorers(paper_motion=self._has_paper_motion(), ocr="text" in choices)
         built_in = [each.asking(self.asked_columns()) if isinstance(each, Captions) else each for each in built_in]
         if self.scores.motion == "only":
             built_in = [each for each in built_in if each.stage != SOURCE or isinstance(each, Motion)]
@@ -269,7 +270,8 @@ class Spec(_Section):
             max_s=self.clips.max,
             audio_track=self.clips.audio_track,
             motion=any(task.stage == SOURCE for task in tasks),
-            overlays=any(task.stage == SOURCE and task.scorer.only_with_role for task in tasks),
+            overlays=any(isinstance(task.scorer, Overlays) for task in tasks),
+            ocr=self.scores.text.implementation != "off",
             gates=gates,
             key_frames=uses((each for each in tasks if each.frames and each.frames.exact), KEY_FRAMES),
             rough_key_frames=uses((each for each in tasks if each.frames and not each.frames.exact), KEY_FRAMES),

@@ -6,12 +6,13 @@ from typing import Any
 
 from curation.rules import presets
 from curation.rules.repairs import OVERLAYS
+from curation.scorers.overlays.scorer import Overlays
 from pipelines.catalog.words.formatting import some_of
 from pipelines.spec._job import Spec
 from pipelines.spec._reading import SpecError, parse_spec
-from pipelines.spec.changes import stored_job
+from pipelines.spec.changes import resolve, stored_job
 from pipelines.spec.earlier_job import earlier_dataset
-from pipelines.spec.sections import NEWEST, Decision
+from pipelines.spec.sections import NEWEST
 
 Preset = Mapping[str, Any]
 """A preset's YAML data."""
@@ -20,16 +21,22 @@ Preset = Mapping[str, Any]
 def with_preset(spec: Spec, say: Callable[[str], object] = lambda line: None) -> Spec:
     """Add the rules of the spec's preset, for the scores that the job computes and has no rule on.
 
-    Doing it again changes nothing.
+    What the spec leaves to `auto` is as in its dataset. Doing it again changes nothing.
     """
     dataset = earlier_dataset(spec)
+    stored = _stored_spec(dataset)
+    if spec.input.opt_out == "auto":
+        skips = stored is None or stored.input.opt_out == "skip"
+        spec = spec.with_input(opt_out="skip" if skips else "record")
     if spec.decision.preset == "auto":
-        spec = _with_default(spec, dataset, say)
+        spec = _with_default(spec, stored, say)
     elif spec.decision.preset == presets.NONE:
-        spec = _without_former_preset(spec, dataset)
+        spec = _without_former_preset(spec, stored)
     adopts, name = spec.decision.preset.endswith(NEWEST), spec.decision.preset_name
     newest = presets.read(name)
     kept = version_in(dataset, name, spec.decision.rules)
+    if stored and stored.decision.preset_name == name:
+        kept = _as_applied(kept, stored)
     if not (changes := _changes(kept, newest)):
         return _with_rules(spec, name, newest, say)
     if not adopts:
@@ -47,43 +54,51 @@ def with_preset(spec: Spec, say: Callable[[str], object] = lambda line: None) ->
     return _with_rules(spec.with_decision(rules=rules), name, newest, say)
 
 
-def _stored_decision(dataset: str) -> Decision | None:
+def _stored_spec(dataset: str) -> Spec | None:
     try:
-        return Decision.model_validate(stored_job(dataset).get("decision", {}))
-    except (SpecError, ValueError):  # no job, or `open_output` names what is wrong with it
+        return resolve(dataset, ())
+    except SpecError:  # no job, or `open_output` names what is wrong with it
         return None
 
 
-def _own_rules(decision: Decision, dataset: str) -> dict[str, Any]:
-    """Return the rules of a dataset's decision that are not from its preset."""
-    preset = version_in(dataset, decision.preset_name, {})
-    return {score: rule for score, rule in decision.rules.items() if rule != preset["rules"].get(score)}
+def _own_rules(stored: Spec) -> dict[str, Any]:
+    """Return the rules of a dataset's job that are not from its preset."""
+    preset = version_in(stored.output, stored.decision.preset_name, {})
+    return {score: rule for score, rule in stored.decision.rules.items() if rule != preset["rules"].get(score)}
 
 
-def _with_default(spec: Spec, dataset: str, say: Callable[[str], object]) -> Spec:
+def _with_default(spec: Spec, stored: Spec | None, say: Callable[[str], object]) -> Spec:
     """Name the preset of a spec that names none. If it has no rules either, it gets the dataset's."""
-    stored = _stored_decision(dataset)
     if stored is None:
         return spec.with_decision(preset=presets.DEFAULT)
-    name = stored.preset_name
+    name = stored.decision.preset_name
     spec = spec.with_decision(preset=name)
     if "rules" in spec.decision.model_fields_set:
         return spec
-    if own := _own_rules(stored, dataset):
+    if own := _own_rules(stored):
         say(f"this dataset keeps its own rules on {some_of(own.keys())}. To drop them, add --preset {name}")
     if spec.decision.crop is None:
-        spec = spec.with_decision(crop=stored.crop)
-    return _with_rules(spec, name, {"rules": own, "on_error": stored_job(dataset).get("on_error", "drop")}, say)
+        spec = spec.with_decision(crop=stored.decision.crop)
+    return _with_rules(spec, name, {"rules": own, "on_error": stored.on_error}, say)
 
 
-def _without_former_preset(spec: Spec, dataset: str) -> Spec:
+def _without_former_preset(spec: Spec, stored: Spec | None) -> Spec:
     """A spec that is the dataset's `job.yaml`, as with `--add`, has the rules of the former preset written out."""
-    stored = _stored_decision(dataset)
-    if stored is None or stored.preset_name == presets.NONE or stored.rules != spec.decision.rules:
+    if stored is None or stored.decision.rules != spec.decision.rules:
         return spec
-    own = _own_rules(stored, dataset)
-    has_presets_crop = "crop" in presets.read(stored.preset_name) and OVERLAYS not in own
+    own = _own_rules(stored)
+    has_presets_crop = "crop" in presets.read(stored.decision.preset_name) and OVERLAYS not in own
     return spec.with_decision(rules=own, crop=None if has_presets_crop else spec.decision.crop)
+
+
+def _as_applied(preset: Preset, stored: Spec) -> Preset:
+    """Return the preset without its crop and its rules on overlays, if the dataset skipped them for lack of OCR."""
+    lacks_only_ocr = stored.scores.motion == "coarse" and stored.scores.text.implementation == "off"
+    if not lacks_only_ocr or stored.decision.crop is not None or "crop" not in preset:
+        return preset
+    of_overlays = {column.name for column in Overlays.columns}
+    rules = {score: rule for score, rule in preset["rules"].items() if score not in of_overlays}
+    return {"rules": rules, "on_error": preset["on_error"]}
 
 
 def version_in(dataset: str, name: str, own_rules: Mapping[str, Any]) -> Preset:

@@ -60,8 +60,9 @@ class Input(_Section):
     """Frame rate of folders of numbered images. Without it, they are left out."""
     encoding: str | None = None
     """Encoding of the lists and sidecars that are not Unicode, e.g. gbk, cp932 or cp1251. null: detect it."""
-    opt_out: Literal["record", "skip"] = "record"
-    """Videos that opt out, by C2PA or `X-Robots-Tag: noai`: `record` that in `robots_opt_out`, or `skip` them."""
+    opt_out: Literal["auto", "skip", "record"] = "auto"
+    """Videos that opt out of training, by C2PA or `X-Robots-Tag: noai`: `skip` them, or curate them and `record` it in
+    `robots_opt_out`. `auto`: the dataset's; for a new one `skip`."""
     partition: str | None = None
     """`3/100`: curate only partition 3 of 100 of the inputs (`--partition`). `clipmill merge` joins the partitions."""
     retry_failed: bool = False
@@ -194,7 +195,8 @@ class TextStage(_Section):
     ] = "auto"
     """OCR model. `auto`: the dataset's; for a new one `fast`, or `craft` with the profile paper. `fast`: PP-OCR at a
     small size. `fast_v3`: the same, and `clipmill score` replaces the values of its earlier versions. `craft`: CRAFT
-    where PP-OCR sees text. `craft_all`: CRAFT always. `ppocr`: PP-OCR always. Or `off`."""
+    where PP-OCR sees text. `craft_all`: CRAFT always. `ppocr`: PP-OCR always. `off`: no OCR; clips are still
+    cropped and trimmed, but more subtitles and watermarks are missed."""
     cpus: float = Field(default=1.0, gt=0)
     """CPUs per actor."""
     gpus: Gpus = "auto"

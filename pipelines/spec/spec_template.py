@@ -19,7 +19,8 @@ input:
   sidecars: true          # read VIDEO.txt as the caption, and VIDEO.json and VIDEO.info.json as columns
   fps: null               # frame rate of folders of numbered images; null: they are left out
   encoding: null          # of lists and sidecars that are not Unicode, e.g. gbk or cp1251; null: detect it
-  opt_out: record         # videos that opt out (C2PA, X-Robots-Tag: noai): record that, or skip them
+  opt_out: auto           # videos that opt out (C2PA, X-Robots-Tag: noai): skip them, or curate them and record it.
+                          # auto: the dataset's, and skip for a new one
   partition: null         # e.g. 3/100: curate only this fraction of the inputs; `clipmill merge` joins the partitions
   retry_failed: false     # try every video that has failed again, whatever the reason; holds for one run only
 output: clipmill-out      # folder or URL of the dataset

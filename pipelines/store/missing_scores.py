@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 from curation.dataset.schema import SCORES
 from curation.scorers.audio.scorer import MODEL as AUDIO_LEVELS
 from curation.scorers.built_in import SCORERS
+from curation.scorers.overlays.scorer import WITHOUT_OCR
 from curation.scoring.column import Column, all_fields
 from curation.scoring.plan import Task, columns_of, inputs_of
 from curation.scoring.scorer import SOURCE
@@ -78,6 +79,8 @@ def lacking(
     found: dict[str, np.ndarray] = {}
     for column, measure in wanted.items():
         staying = [] if measure.renews else earlier_versions(measure.model)
+        if measure.model.endswith(WITHOUT_OCR):  # turning OCR off replaces no better value
+            staying += stored_versions(measure.model.removesuffix(WITHOUT_OCR))
         same = pc.is_in(clips[f"{column}_model"], pa.array(stored_versions(measure.model) + staying))
         failed = pc.fill_null(pc.match_substring_regex(clips[f"{column}_error"], f"^({'|'.join(FAILURES)})"), False)
         found[column] = ~np.asarray(same) | np.asarray(failed) | (stale or {}).get(column, False)

@@ -11,10 +11,11 @@ import numpy as np
 import pytest
 
 import clipmill
+from pipelines.job.saved_rules import filters_in
 from tests.model.training.training_shards import encode
 from tests.pipelines.job.in_process import in_process
 from tests.stored.answers import approximately, of_dataset, of_shards, of_trainer_folder, run
-from tests.stored.make_datasets import EXPORTS, JOBS, SHARDS, TRAINER_FOLDERS
+from tests.stored.make_datasets import EXPORTS, JOBS, SHARDS, TRAINER_FOLDERS, pan
 from tests.stored.stored import HERE, unpacked
 
 
@@ -72,6 +73,19 @@ def test_a_dataset_without_a_preset_still_keeps_every_clip_when_it_grows(place: 
     run("curate", place / "dark.mp4", "-o", plain, "--add")
     assert videos(plain, "default") == {path.stem for path in place.glob("videos/*.mp4")} | {"dark"}
     assert captions(of_shards(plain / "shards/default")) >= captions(answers["plain/shards/default"])
+
+
+@pytest.mark.long
+def test_a_dataset_that_was_not_cropped_without_ocr_keeps_its_rules_when_it_grows(place: Path) -> None:
+    out = place / "no-ocr"
+    rules = filters_in(clipmill.open(out, "default").record)
+    (place / "videos/new.mp4").write_bytes(pan(10, 0.3))
+    assert "--preset clean@newest" in run(*JOBS["no-ocr"])
+    run("score", out)
+    run("curate", "-o", out, "--add")
+    assert filters_in(clipmill.open(out, "default").record) == rules
+    run("curate", "-o", out, "--add", "--preset", "clean@newest")
+    assert clipmill.open(out, "default").record["crop"] == "auto"
 
 
 def test_exports_that_are_written_again_show_the_same_clips(place: Path, answers: dict[str, Any]) -> None:

@@ -18,7 +18,7 @@ from curation.scorers.overlays._insets import has_straight_outline
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._phone import floating_button
 from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
-from curation.scorers.overlays._regions import Region, find_regions, patches
+from curation.scorers.overlays._regions import FindText, Region, find_regions, patches
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, Overlay, Repair, Timeline, best_repair
 from curation.scorers.overlays._searched import AllFrames, searched_frames
 from curation.scorers.overlays._subject import subject_weights
@@ -80,11 +80,12 @@ class Findings:
 
 
 class OverlaySearch:
-    """Looks at clips of two frames or more."""
+    """Looks at clips of two frames or more. Without `ocr`, it misses text that the network is unsure of."""
 
-    def __init__(self, network: Network) -> None:
-        self._network, self._find_text = network, PPOCRTextArea(surely=_SURE_TEXT).boxes
-        self._read_text = FastTextArea(large=0, small_print=False).boxes
+    def __init__(self, network: Network, *, ocr: bool = True) -> None:
+        self._network = network
+        self._find_text: FindText = PPOCRTextArea(surely=_SURE_TEXT).boxes if ocr else _no_text
+        self._read_text: FindText = FastTextArea(large=0, small_print=False).boxes if ocr else _no_text
         self._face_network = FaceNetwork()
         self._button_in = lru_cache(maxsize=1)(_button_of_source)  # the clips of a source come one after another
 
@@ -198,6 +199,10 @@ def is_on_black(frames: Luma) -> bool:
 def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Box]) -> list[Face]:
     """Leave out the faces that are part of a logo or a sticker."""
     return [Face(box, p) for box, p in faces if all(box.within(each).area < 0.8 * box.area for each in overlays)]
+
+
+def _no_text(image: np.ndarray) -> list[np.ndarray]:
+    return []
 
 
 def _button_of_source(source: SourceLayout | None) -> Box | None:

@@ -47,6 +47,8 @@ _BOXES = field(
     pa.list_(_OVERLAY),
     "each probable overlay: its box in fractions of the frame, and a time in the clip in which it may show",
 )
+WITHOUT_OCR = "+no-ocr"
+"""Ends the name of the model in a job with `scores.text: off`."""
 _SHORTEST_S = 1.0  # whatever `clips.min_s` is: the scores need two frames at 2 fps
 
 
@@ -77,7 +79,6 @@ class Overlays(BuiltIn):
     stage = SOURCE
     needs_luma = True
     needs = ("picture_area",)
-    only_with_role = "text"
     version = 12
     columns = (
         Column(
@@ -148,16 +149,20 @@ class Overlays(BuiltIn):
         ),
     )
 
+    def __init__(self, *, ocr: bool = True) -> None:
+        self._ocr = ocr
+
     def model(self, column: Column) -> str:
         from curation.scorers.overlays import _face_network, _network
 
-        return with_hashes(super().model(column), _network.WEIGHTS, _face_network.WEIGHTS)
+        model = with_hashes(super().model(column), _network.WEIGHTS, _face_network.WEIGHTS)
+        return model if self._ocr else model + WITHOUT_OCR
 
     def setup(self, context: Context) -> None:
         from curation.scorers.overlays._network import Network
         from curation.scorers.overlays.overlays import OverlaySearch
 
-        self._search = OverlaySearch(Network())
+        self._search = OverlaySearch(Network(), ocr=self._ocr)
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]

@@ -161,6 +161,11 @@ def retry_advice(sources: pa.Table) -> str | None:
         advice.append(f"{plural(number, 'video')} crashed or timed out; --retry-failed tries them again")
     if number := failed.get("out_of_memory"):
         advice.append(f"{plural(number, 'video')} took too much memory; raise resources.memory and use --retry-failed")
+    if number := failed.get("opted_out"):
+        advice.append(
+            f"left out {plural(number, 'video')} with an opt-out of AI training or indexing; if you may use "
+            "them, add --set input.opt_out=record --retry-failed"
+        )
     return "; ".join(advice) or None
 
 

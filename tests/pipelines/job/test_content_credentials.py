@@ -172,7 +172,7 @@ def made(path, options=""):
 
 def curated(source, output, **options):
     with in_process():
-        curate(job(source, output, input={"uris": [str(source)], **options}, **CHEAP))
+        curate(job(source, output, input={"uris": [str(source)], "opt_out": "record", **options}, **CHEAP))
     return declared(output)
 
 
@@ -237,7 +237,7 @@ def test_declarations_outlast_curating_our_shards_twice(first, tmp_path, options
 
 def test_an_opt_out_in_our_shards_is_skipped(first, tmp_path):
     dataset, expected = first
-    kept = curated(dataset / "shards/default/000000.tar", tmp_path / "out", opt_out="skip")
+    kept = curated(dataset / "shards/default/000000.tar", tmp_path / "out", opt_out="auto")
     assert kept == [each for each in expected if not each[1]]
 
 

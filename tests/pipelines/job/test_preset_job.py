@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 import subprocess
+import tarfile
 
 import pytest
 from click.testing import CliRunner
@@ -76,3 +77,25 @@ def test_the_summarys_advice_changes_the_jobs_own_decision_and_its_shards(tmp_pa
     assert delivered() == (1, 1)
     follow("Apply it", said)
     assert delivered() == (0, 0)
+
+
+def test_without_ocr_clips_are_still_cropped_and_later_ocr_is_never_undone(tmp_path, monkeypatch):
+    plain, video, out = tmp_path / "plain.mp4", tmp_path / "bars.mp4", tmp_path / "out"
+    make_film(plain, [Shot("bikes.2", 60)], size=(320, 136))
+    subprocess.run(["ffmpeg", "-v", "error", "-i", plain, "-vf", "pad=320:200:0:32", video], check=True)
+
+    def models(*command):
+        with in_process():
+            run(*command)
+        return clipmill.open(out).to_arrow(["crop_area_model", "text_area_model"]).to_pylist()
+
+    with monkeypatch.context() as patch:
+        patch.setattr("curation.scorers.text.text_area.PPOCRTextArea.__init__", None)
+        without = models("curate", video, "-o", out, "--set=scores.text=off")
+    with tarfile.open(out / "shards/default/000000.tar") as tar:
+        (sample,) = (json.load(tar.extractfile(each)) for each in tar if each.name.endswith(".json"))
+    assert 124 <= sample["height"] <= 136
+    assert without[0]["text_area_model"] is None
+    with_ocr = models("score", out, "--set=scores.text=fast")
+    assert with_ocr[0]["crop_area_model"] != without[0]["crop_area_model"]
+    assert models("score", out, "--set=scores.text=off") == with_ocr

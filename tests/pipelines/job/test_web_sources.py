@@ -1,7 +1,9 @@
 """Videos on web servers: proxies, URLs as they are spelled, dead links, copies and opt-outs. All servers are local."""
 
 import base64
+import contextlib
 import os
+import shlex
 import shutil
 import ssl
 from contextlib import closing
@@ -9,6 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from click.testing import CliRunner
 from fsspec.config import conf
 
 import clipmill
@@ -20,6 +23,9 @@ from curation.fetch.opt_out import COLUMN, SKIP
 from curation.fetch.proxies import proxy_for
 from curation.fetch.web_files import WebFiles
 from pipelines.api.whole_job import curate
+from pipelines.commands.main import main
+from pipelines.job.status.progress import retry_advice
+from pipelines.spec.changes import stored_job
 from tests.pipelines.job.described import described, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
@@ -228,22 +234,28 @@ def test_a_page_or_its_video_can_opt_out(videos, where):
         assert refused.value.reason == "opted_out"
 
 
-def test_a_job_counts_opt_outs_and_one_setting_leaves_them_out(videos, tmp_path):
+def test_a_video_that_opts_out_is_left_out_unless_the_dataset_records_opt_outs(videos, tmp_path):
     def answer(request):
         return request.path == "/001.mp4" and request.answer(
             200, (videos / "001.mp4").read_bytes(), X_Robots_Tag="noai"
         )
 
-    shown, listed = [], tmp_path / "list.txt"
+    shown, listed, out = [], tmp_path / "list.txt", tmp_path / "out"
     with web_server(videos, answer) as server, in_process():
         listed.write_text(f"{server.url}/000.mp4\n{server.url}/001.mp4\n")
-        curate(job(listed, tmp_path / "all", **CHEAP), show=shown.append)
-        skipped = curate(job(listed, tmp_path / "some", input={"uris": [str(listed)], "opt_out": "skip"}, **CHEAP))
+        sources = curate(job(listed, out, **CHEAP)).sources()
+        assert sources["reason"].to_pylist() == [None, "opted_out"]
+        assert "--set input.opt_out=record --retry-failed" in retry_advice(sources)
+        curate(job(listed, out, input={"uris": [str(listed)], "opt_out": "record", "retry_failed": True}, **CHEAP))
+        curate(job(listed, out, **CHEAP), show=shown.append)
+    assert stored_job(str(out))["input"]["opt_out"] == "record"
+    assert len(clipmill.open(out, "default")) == 2
     (warning,) = (each for each in shown[-1].warnings if "servers of 1 video opt out" in each)
-    (tmp_path / "rules.yaml").write_text(warning.split("`")[1])
-    kept = clipmill.open(tmp_path / "all").filter(tmp_path / "rules.yaml")
-    assert [clip.source_uri for clip in kept] == [f"{server.url}/000.mp4"]
-    assert skipped.sources()["reason"].to_pylist() == [None, "opted_out"]
+    _, rules, _, command, _ = warning.split("`")
+    with contextlib.chdir(tmp_path):
+        Path("rules.yaml").write_text(rules)
+        assert CliRunner().invoke(main, shlex.split(command)[1:]).exit_code == 0
+    assert [clip.source_uri for clip in clipmill.open(out, "default")] == [f"{server.url}/000.mp4"]
 
 
 def test_of_two_rows_with_one_video_the_clips_have_the_one_that_is_ok(videos, tmp_path, monkeypatch):
