@@ -65,7 +65,6 @@ def plan_command(
     if nodes is not None and days is not None:
         refuse("--nodes and --within: give one, the other follows")
     try:
-        rates = measured(Dataset(sample), decision)
         video_hours = hours if hours is not None else (years or 0.0) * HOURS_PER_YEAR
         within_h = None if days is None else 24 * days
         node = Node(node_cpus, node_gpus, price, token_price, gpu_memory or math.inf)
@@ -73,10 +72,13 @@ def plan_command(
         if header_crop is not None:
             shards = job.shards.model_copy(update={"header_crop": "on" if header_crop else "off"})
             job = job.model_copy(update={"shards": shards})
+        rates = measured(job, Dataset(sample), decision)
         found = make_plan(job, rates, video_hours, node, nodes=nodes, within_h=within_h)
     except (PlanError, SpecError, DatasetError, OSError) as error:
         refuse(str(error))
     show(found, rates.video_s, decision)
+    for stage, (scored, wanted) in rates.scaled.items():
+        click.echo(f"{stage}: scored {counted(scored, 'clip')} of the sample, and is planned for {count(wanted)}")
     if within_h is not None and found.total_hours > within_h:
         click.echo(
             f"warning: the work of single processes does not fit into {plural(within_h / 24, 'day')}, "

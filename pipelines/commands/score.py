@@ -52,7 +52,8 @@ def command(
 
     A score that a clip has from the same model is kept, one from another model is measured again. So is a stale
     one, which saw another crop or time range than the decision (by default the job's) delivers. DATASET/job.yaml
-    asks for the new scores from then on, so sources that are added later get them too. A run that was stopped is
+    asks for the new scores from then on, so sources that are added later get them too. --profile also turns on those
+    of its roles that an earlier command has turned off. A run that was stopped is
     resumed by the same command.
     `clipmill submit DATASET --score` hands it to a cluster, with the same options, except --only.
     """

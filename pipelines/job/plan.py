@@ -11,6 +11,7 @@ too, and are placed on the planned cards as a job would place them.
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
+from statistics import fmean
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -18,21 +19,21 @@ import pyarrow.compute as pc
 from curation.clips.delivery import COLUMNS, MAX_LOSS, plan_delivery
 from curation.dataset.schema import custom_timings
 from curation.plural import plural
-from curation.scorers.built_in import SCORERS
-from curation.scoring.plan import by_stage, columns_of, inputs_of
+from curation.scoring.plan import by_stage, given_by, inputs_of
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import read_decision, read_rows
+from pipelines.catalog.decisions.files import read_decision, read_rows, saved_name
 from pipelines.catalog.rows.corrected_rows import corrected_clips
 from pipelines.catalog.scores.score_table import COSTS
 from pipelines.errors import Refused
 from pipelines.export.header_crops import EncodedPixels, encoded_pixels
 from pipelines.export.shards.video_format import has_header_crops
 from pipelines.job._after_scoring import DRIVER_S_PER_SOURCE, Step, partitions_for, steps, with_measured_shards
+from pipelines.job.curate import deferred
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.resources import nodes as cluster
 from pipelines.job.resources.admission import admit
 from pipelines.job.resources.allocate import allocate
-from pipelines.job.resources.demands import STAGES, Demand, demands_of, footprint_of
+from pipelines.job.resources.demands import Demand, demands_of, footprint_of
 from pipelines.job.resources.share import Share
 from pipelines.report.costs import DiskUse, bytes_in, disk_use, read_cpu_time
 from pipelines.report.usage import Usage, read_usage
@@ -67,8 +68,9 @@ class Rates:
         shards_s: the CPU time in which its jobs wrote their shards.
         header_cropped_pixels: those of `cropped_pixels` that header crops spare from encoding.
         has_header_crops: whether its shards were written with them.
+        scaled: by stage, how many clips it has scored and for how many its rate stands, where these differ.
 
-    With a decision, clips, kept and clip_bytes are of the clips that it keeps.
+    clips, kept and clip_bytes are of the clips that are kept: by `decision`, or else by the job's.
     """
 
     cpu_s: dict[str, float]
@@ -88,6 +90,7 @@ class Rates:
     shards_s: float = 0.0
     header_cropped_pixels: float = 0.0
     has_header_crops: bool = False
+    scaled: dict[str, tuple[int, int]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -168,13 +171,10 @@ class CorpusPlan:
 _SOURCES = ("probe", "cuts", "clips", "scores")
 
 
-_SCORED_BY = {stage: tuple(columns_of(each for each in SCORERS if each.stage == stage)) for stage in STAGES}
-"""The columns that each stage of the models fills in."""
+def measured(spec: Spec, dataset: Dataset, decision: str | None = None) -> Rates:
+    """The rates of a dataset's finished sources, as a job with this spec would have them.
 
-
-def measured(dataset: Dataset, decision: str | None = None) -> Rates:
-    """The rates of a dataset's finished sources.
-
+    A stage is priced for the clips that the job would give it, however many it has scored in the dataset.
     `decision`: count the clips that it keeps, and the models as `clipmill score --decision` runs them, on those alone.
     A stage whose scores the decision itself asks for is needed by all clips.
 
@@ -189,20 +189,32 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
         raise PlanError(f"{dataset}: no finished source, so nothing was measured; curate a sample first")
     spent = {stage: _sum(sources[column]) for column, stage in COSTS.items()} | custom_timings(sources)
     tokens = [_sum(sources[f"caption_tokens_{way}"]) for way in ("in", "out")]
-    models = [f"{column}_model" for columns in _SCORED_BY.values() for column in columns]
-    clips = corrected_clips(dataset, ["media_size", *COLUMNS, *models])
+    spec = _with_scorers(spec)
+    stages = {
+        stage: [column.column for task in tasks for column in task.columns]
+        for stage, tasks in by_stage(spec.scoring_tasks()).items()
+    }
+    models = [f"{column}_model" for columns in stages.values() for column in columns]
+    stored = dataset.clip_schema().names
+    clips = corrected_clips(dataset, ["media_size", "gate", *COLUMNS, *(name for name in models if name in stored)])
     sizes = clips.group_by("source_id").aggregate([("media_size", "sum")])["media_size_sum"]
     number, kept_s = _sum(sources["clips"]), _sum(sources["kept_s"])
-    if decision is not None:
-        rules = read_decision(dataset, decision)["rules"]
-        decided = read_rows(dataset, decision, ["clip_id", "keep"])
+    name, kept, fewer = decision or spec.decision.name, clips, {}
+    if decision is not None or saved_name(dataset, name):
+        decided = read_rows(dataset, name, ["clip_id", "keep", "reasons"])
         kept = clips.filter(pc.is_in(clips["clip_id"], decided.filter(decided["keep"])["clip_id"].combine_chunks()))
-        for stage in _SCORED_BY.keys() - _asked_for(rules):
-            if scored := _scored(clips, stage):
-                share = kept.num_rows / scored
-                spent[stage] *= share
-                tokens = [number * share for number in tokens] if stage == "captions" else tokens
-        clips, number, kept_s = kept, kept.num_rows, _sum(kept["duration_s"])
+        number, kept_s = kept.num_rows, _sum(kept["duration_s"])
+        fewer = dict.fromkeys(deferred(spec), _passing_until(decided, deferred(spec)))
+    if decision is not None:
+        fewer |= dict.fromkeys(_columns_after(spec, read_decision(dataset, decision)["rules"]), kept.num_rows)
+    scaled = {}
+    for stage, columns in stages.items():
+        scored, wanted = _scored_and_wanted(clips, columns, fewer)
+        if scored and scored != wanted and stage in spent:
+            scaled[stage] = round(scored), round(wanted)
+            spent[stage] *= wanted / scored
+            tokens = [each * wanted / scored for each in tokens] if stage == "captions" else tokens
+    clips = kept
     usage = read_usage(dataset.storage) or Usage()
     on_gpus = {
         each.name: each.gpu_used_s / each.totals.cpu_s
@@ -229,6 +241,7 @@ def measured(dataset: Dataset, decision: str | None = None) -> Rates:
         shards_s=read_cpu_time(storage).shards_s / video_s,
         header_cropped_pixels=(pixels.without - pixels.remaining) / video_s,
         has_header_crops=any(has_header_crops(storage, name) for name in storage.folders("shards")),
+        scaled=scaled,
     )
 
 
@@ -241,21 +254,47 @@ def _sum(column: pa.ChunkedArray) -> float:
     return float(pc.sum(column).as_py() or 0)
 
 
-def _scored(clips: pa.Table, stage: str) -> int:
-    """How many clips a stage of the models has looked at."""
-    looked_at = pa.array([False] * clips.num_rows)
-    for column in _SCORED_BY[stage]:
-        looked_at = pc.or_(looked_at, pc.is_valid(clips[f"{column}_model"]))
-    return int(_sum(looked_at))
+def _with_scorers(spec: Spec) -> Spec:
+    try:
+        return with_scorers(spec)
+    except Refused as error:
+        raise PlanError(str(error)) from None
 
 
-def _asked_for(scores: Iterable[str]) -> set[str]:
-    """The stages of the models that measure these scores."""
+def _scored_and_wanted(clips: pa.Table, columns: list[str], fewer: dict[str, int]) -> tuple[float, float]:
+    """Return how many clips have one of a stage's columns, and how many would have it; the means of its columns.
+
+    Args:
+        fewer: the number of clips, for the columns that wait for a decision.
+    """
+    scored, wanted = [], []
+    for column in columns:
+        model = f"{column}_model"
+        if model in clips.column_names and (has_it := _sum(pc.is_valid(clips[model]))):
+            reached = pc.or_(pc.is_valid(clips[model]), pc.is_null(clips["gate"]))
+            scored.append(has_it)
+            wanted.append(fewer.get(column, _sum(reached)))
+    return (fmean(scored), fmean(wanted)) if scored else (0, 0)
+
+
+def _passing_until(decided: pa.Table, later: set[str]) -> int:
+    """How many clips a decision keeps, or drops only for its rules on these columns."""
+
+    def is_later(reason: str) -> bool:
+        return reason.partition(" ")[0].replace(".", "_") in later
+
+    return sum(row["keep"] or all(map(is_later, row["reasons"])) for row in decided.to_pylist())
+
+
+def _columns_after(spec: Spec, scores: Iterable[str]) -> set[str]:
+    """The columns of the models' stages that can wait for a decision on these scores."""
     read = {"found": "similarity", "near_duplicate": "embedding"}  # sets of clips are found by words and by similarity
-    columns = {read.get(score, score).replace(".", "_") for score in scores}
-    for scorer in reversed(SCORERS):
-        columns.update(*[inputs_of(scorer, column) for column in scorer.columns if column.column in columns])
-    return {stage for stage, given in _SCORED_BY.items() if columns.intersection(given)}
+    needed = {read.get(score, score).replace(".", "_") for score in scores}
+    tasks = spec.scoring_tasks()
+    for task in reversed(tasks):
+        needed.update(*[inputs_of(task.scorer, column) for column in task.columns if column.column in needed])
+    stages = (given_by(own) for stage, own in by_stage(tasks).items() if stage != "text")
+    return {column for given in stages if needed.isdisjoint(given) for column in given}
 
 
 def make_plan(
@@ -270,10 +309,7 @@ def make_plan(
     Raises:
         PlanError: a stage of the spec was not measured, or its actors do not fit on the nodes.
     """
-    try:
-        spec = with_scorers(spec)
-    except Refused as error:
-        raise PlanError(str(error)) from None
+    spec = _with_scorers(spec)
     stages_of = _stages_of(spec)
     if missing := [name for name, stages in stages_of.items() if not any(stage in rates.cpu_s for stage in stages)]:
         raise PlanError(

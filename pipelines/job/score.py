@@ -5,11 +5,13 @@
 What a clip lacks is read from its row (`missing_scores`), so the same command goes on where it was stopped.
 """
 
+import shlex
 from collections.abc import Callable, Collection, Sequence
 
 from curation.clips.delivery import BOX_COLUMNS
 from curation.plural import plural
 from curation.rules.repairs import limit_of
+from curation.weights.implementations import PROFILES
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
 from pipelines.catalog.queries.cache import Catalog, open_catalog
@@ -73,6 +75,7 @@ def run_scoring(
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
             unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only, columns)
             progress.warnings += _said(unscored, decision or spec.decision.name)
+            progress.warnings += _roles_off(asked) if not unscored.parts else []
             progress.warnings += not_run(spec) + retired_role_warnings(asked, spec)
             with Workplace(spec, address, dataset, progress, show) as place:
                 if unscored.parts:
@@ -129,6 +132,16 @@ _LEFT_OUT = {
     "media": "whose files are no longer in media/",
     "undecided": "that came after the decision was made; decide again to include them",
 }
+
+
+def _roles_off(spec: Spec) -> list[str]:
+    """Say which of its profile's scores a dataset lacks on purpose."""
+    profile = spec.models.profile
+    off = [role for role, name in spec.models.named().items() if name == "off" and role in PROFILES.get(profile, ())]
+    if not off:
+        return []
+    command = f"clipmill score {shlex.quote(spec.output)} --profile {profile}"
+    return [f"turned off, and so not scored: {', '.join(off)}. To add them, run `{command}`"]
 
 
 def _said(unscored: Unscored, decision: str) -> list[str]:

@@ -1,6 +1,7 @@
 """Changes to a spec, as `--set KEY=VALUE` writes them; and what `clipmill score` makes of the spec of a dataset."""
 
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -50,6 +51,8 @@ def stored_job(dataset: str) -> dict[str, Any]:
 def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
     """The job of a dataset with these changes. Raises SpecError."""
     data = stored_job(dataset)
+    if any(change.partition("=")[0].strip() == "models.profile" for change in changes):
+        _forget_roles_off(data)
     for change in changes:
         if change.partition("=")[0].partition(".")[0].strip() not in _SECTIONS:
             raise SpecError(f"--set {change}: here only keys of {', '.join(_SECTIONS)} can be set")
@@ -61,6 +64,13 @@ def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:
             data["scorers"] = kept + [each for each in named if each not in kept]
     data["output"] = dataset
     return parse_spec(data, f"{dataset.rstrip('/')}/job.yaml")
+
+
+def _forget_roles_off(job: dict[str, Any]) -> None:
+    """Who names a profile asks for all of its roles, also for those that an earlier command has turned off."""
+    with suppress(KeyError, TypeError, AttributeError):  # `parse_spec` names what is wrong with the job
+        roles = job["models"]["roles"]
+        job["models"]["roles"] = {name: role for name, role in roles.items() if role["implementation"] != "off"}
 
 
 def job_models(dataset: Dataset) -> dict[str, Choice]:

@@ -69,8 +69,9 @@ def main() -> None:
 
 
 def _print_plan(dataset: Dataset, root: Path) -> None:
-    rates = measured(dataset)
-    plan = make_plan(resolve(str(root), ()), rates, rates.video_s / 3600, Node())
+    spec = resolve(str(root), ())
+    rates = measured(spec, dataset)
+    plan = make_plan(spec, rates, rates.video_s / 3600, Node())
     taken = sum(path.stat().st_size for path in root.rglob("*") if path.is_file())
     print(f"{disk_use(dataset.storage)}; plan gives {sum(plan.disk) / taken:.3f} of all {taken / 1e6:.0f} MB")
 

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 from curation.rules import presets
 from pipelines.commands import curate, score, spec, submit
 from pipelines.spec import Spec
+from pipelines.spec.changes import resolve
 from pipelines.spec.sections import Decision
 
 
@@ -115,3 +116,17 @@ def test_score_and_submit_take_a_profile(tmp_path: Path, monkeypatch: pytest.Mon
     CliRunner().invoke(submit.submit, "job --score --profile paper")
     assert sent == ["offline", "small", ("models.profile=paper",)]
     assert "no --set, --profile" in CliRunner().invoke(submit.submit, "videos --add -o job --profile small").output
+
+
+def test_a_profile_turns_on_the_roles_that_an_earlier_score_turned_off(tmp_path: Path, monkeypatch) -> None:
+    def scored(options: str) -> set[str]:
+        monkeypatch.setattr(score, "run", lambda job, *_: (tmp_path / "job.yaml").write_text(job.as_yaml()))
+        assert CliRunner().invoke(score.command, f"{tmp_path} {options}").exit_code == 0
+        return set(resolve(str(tmp_path), ()).models.choices())
+
+    (tmp_path / "job.yaml").write_text("input: {uris: [videos]}")
+    every = scored("--profile small")
+    fewer = scored("--set models.roles.caption_spatial=off --set models.profile=small")
+    assert every - fewer == {"caption_spatial"}
+    assert scored("") == fewer
+    assert scored("--profile small") == every

@@ -435,7 +435,7 @@ def test_a_clip_is_encoded_once_for_the_same_frames(root, monkeypatch):
 
 def test_a_plan_counts_all_that_its_sample_stores_and_a_hard_link_counts_once(root):
     spec = parse_spec({"input": {"uris": ["x"]}, "output": str(root), "scores": {"text": "off"}}, "test")
-    rates, before = measured(Dataset(root)), disk_use(Storage(root))
+    rates, before = measured(spec, Dataset(root)), disk_use(Storage(root))
     planned = make_plan(spec, rates, 10 * rates.video_s / 3600, Node()).disk
     taken = sum(path.stat().st_size for path in root.rglob("*") if path.is_file())
     assert sum(planned) == pytest.approx(10 * taken, rel=0.02)

@@ -212,7 +212,7 @@ def project(tmp_path, monkeypatch):
 
 def test_a_dataset_never_has_its_scorers_imported(curate, project):
     values = column(curate("mine:light", decision={"rules": {"light": {"min": 1}}}), "light")
-    plan = make_plan(read_spec("out/job.yaml"), measured(Dataset("out")), 10, Node())
+    plan = make_plan(read_spec("out/job.yaml"), measured(read_spec("out/job.yaml"), Dataset("out")), 10, Node())
     assert {group.name for group in plan.groups} == {"sources", "light"}
     del sys.modules["mine"]
     result = CliRunner().invoke(main, ["score", "out"])

@@ -38,7 +38,7 @@ def spec(**scores: object):  # type: ignore[no-untyped-def]
 
 
 def test_a_plan_adds_up(sample: Dataset) -> None:
-    rates = measured(sample)
+    rates = measured(spec(), sample)
     assert rates.cpu_s == pytest.approx({"probe": 0.01, "cuts": 0.05, "clips": 0.03, "scores": 0.01, "text": 0.4})
     plan = make_plan(spec(text={"actors": 1}), rates, 1000, node=Node(cpus=10, price_per_hour=2.0), nodes=10)
     assert plan.cpu_hours == pytest.approx(500)
@@ -53,7 +53,7 @@ def test_a_plan_adds_up(sample: Dataset) -> None:
 
 
 def test_pools_that_the_spec_leaves_open_are_planned_by_their_cost(sample: Dataset) -> None:
-    plan = make_plan(spec(), measured(sample), 1000, Node(cpus=10), nodes=10)
+    plan = make_plan(spec(), measured(spec(), sample), 1000, Node(cpus=10), nodes=10)
     assert {group.name: group.actors for group in plan.groups} == {"text": 80, "sources": 20}
     assert plan.hours == pytest.approx(plan.balanced_hours, rel=0.01)
 
@@ -65,7 +65,7 @@ def test_the_steps_after_scoring_are_counted_and_the_drivers_do_not_shrink_with_
     first, second, *others = sample.clips().to_pylist()
     rows = [first | boxed, second | at_the_bottom, *others]
     sample.storage.write("clips/part-00000.parquet", parquet_bytes(pa.Table.from_pylist(rows, CLIPS)))
-    rates = measured(sample)
+    rates = measured(spec(), sample)
     assert (rates.sources, rates.small_bytes, rates.cropped_pixels) == pytest.approx((0.01, 100, 640 * (240 + 360)))
     cropping = parse_spec({"input": {"uris": ["x"]}, "decision": {"crop": "auto"}}, "test")
     few, many = (make_plan(cropping, rates, 1e4, Node(), nodes=nodes) for nodes in (1, 10))
@@ -75,10 +75,12 @@ def test_the_steps_after_scoring_are_counted_and_the_drivers_do_not_shrink_with_
     plain = make_plan(spec(), rates, 1e4, Node())
     assert {step.name for step, _ in few.after} - {step.name for step, _ in plain.after} == {"cropping"}
     add_cpu_time(sample.storage, CpuTime(shards_s=50.0))
-    slow = make_plan(cropping, measured(sample), 1e4, Node(), nodes=1)
+    slow = make_plan(cropping, measured(spec(), sample), 1e4, Node(), nodes=1)
     assert sum(step.cpu_hours for step, _ in slow.after if step.name in ("shards", "cropping")) == pytest.approx(5000)
     in_headers = cropping.model_copy(update={"shards": Shards(header_crop=True)})
-    assert "cropping" not in [step.name for step, _ in make_plan(in_headers, measured(sample), 1e4, Node()).after]
+    assert "cropping" not in [
+        step.name for step, _ in make_plan(in_headers, measured(spec(), sample), 1e4, Node()).after
+    ]
     huge = make_plan(spec(), rates, 1e4, Node(), nodes=10**6)
     assert huge.total_hours > huge.driver_hours > huge.balanced_hours
 
@@ -95,21 +97,21 @@ def test_tokens_are_planned_and_paid_where_a_server_writes_captions(tmp_path: Pa
     dataset.storage.write("sources/part-00000.parquet", parquet_bytes(pa.Table.from_pylist([row], SOURCES)))
     chat = {"roles": {"caption_short": "chat"}, "chat": {"base_url": "http://x/v1", "model": "y"}}
     asks = parse_spec({"input": {"uris": ["x"]}, "scores": {"text": "off"}, "models": chat}, "test")
-    plan = make_plan(asks, measured(dataset), 1000, Node(price_of_tokens=(0.5, 2.0)))
+    plan = make_plan(asks, measured(asks, dataset), 1000, Node(price_of_tokens=(0.5, 2.0)))
     assert plan.tokens == pytest.approx((180e6, 36e6))
     assert plan.tokens_cost == pytest.approx(180 * 0.5 + 36 * 2)
-    assert make_plan(spec(text="off"), measured(dataset), 1000, Node()).tokens is None
+    assert make_plan(spec(text="off"), measured(spec(), dataset), 1000, Node()).tokens is None
 
 
 def test_a_stage_that_the_spec_has_off_is_not_planned(sample: Dataset) -> None:
-    plan = make_plan(spec(text="off"), measured(sample), 1000, Node(cpus=10), within_h=6)
+    plan = make_plan(spec(text="off"), measured(spec(), sample), 1000, Node(cpus=10), within_h=6)
     assert plan.cpu_hours == pytest.approx(100)
     assert sum(group.cpu_hours for group in plan.groups) == pytest.approx(100)
     assert plan.nodes == 2
 
 
 def test_the_nodes_follow_from_the_time(sample: Dataset) -> None:
-    plan = make_plan(spec(), measured(sample), 1000, Node(cpus=10), within_h=6)
+    plan = make_plan(spec(), measured(spec(), sample), 1000, Node(cpus=10), within_h=6)
     assert plan.nodes == 9
     assert plan.balanced_hours <= 6
 
@@ -124,16 +126,35 @@ def test_models_are_planned_for_the_clips_that_a_decision_keeps(sample: Dataset)
     sample.storage.write("sources/part-00000.parquet", parquet_bytes(sources))
     decide(sample, {"motion.coarse": {"min": 0.75}}, "moving")
     decide(sample, {"nsfw": {"max": 0.15}}, "safe")
-    every, moving, safe = measured(sample), measured(sample, "moving"), measured(sample, "safe")
+    job = parse_spec({"input": {"uris": ["x"]}, "models": {"roles": {"nsfw": "open_nsfw"}}}, "test")
+    every, moving, safe = (measured(job, sample, name) for name in (None, "moving", "safe"))
     assert (every.cpu_s["images"], every.clips, every.kept) == pytest.approx((0.2, 0.1, 0.8))
     assert (moving.cpu_s["images"], moving.clips, moving.kept) == pytest.approx((0.04, 0.02, 0.16))
     assert moving.cpu_s["text"] == every.cpu_s["text"], "what comes before the models runs on all clips"
     assert safe.cpu_s["images"] == every.cpu_s["images"], "the decision itself needs their scores"
 
 
+@pytest.mark.parametrize(("expensive", "clips"), [("all", 9), ("kept", 5)])
+def test_a_model_that_scored_few_clips_is_priced_for_those_that_the_job_would_give_it(
+    sample: Dataset, expensive: str, clips: int
+) -> None:
+    rows = [clip | {"motion_coarse": k / 10, "duration_s": 8.0} for k, clip in enumerate(sample.clips().to_pylist())]
+    rows[0] |= {"gate": "motion.coarse"}
+    for clip in rows[-2:]:
+        clip |= {"motion_flow_model": "dis", "motion_flow": 1.0}
+    sample.storage.write("clips/part-00000.parquet", parquet_bytes(pa.Table.from_pylist(rows, CLIPS)))
+    sources = pa.Table.from_pylist([sample.sources().to_pylist()[0] | {"flow_s": 20.0}], SOURCES)
+    sample.storage.write("sources/part-00000.parquet", parquet_bytes(sources))
+    decide(sample, {"motion.coarse": {"min": 0.45}, "motion.flow": {"min": 0}}, "default")
+    data = {"input": {"uris": ["x"]}, "models": {"roles": {"flow": "dis"}}, "scores": {"expensive": expensive}}
+    rates = measured(parse_spec(data, "test"), sample)
+    assert (rates.scaled, rates.cpu_s["flow"]) == ({"flow": (2, clips)}, pytest.approx(clips * 10 / 100))
+    assert rates.kept == pytest.approx(2 * 8 / 100), "what comes out is what the job's decision keeps"
+
+
 def test_a_pool_that_grows_is_planned_with_its_maximum(sample: Dataset) -> None:
     plan = make_plan(
-        spec(text={"implementation": "craft", "actors": [1, 80]}), measured(sample), 1000, Node(10), nodes=10
+        spec(text={"implementation": "craft", "actors": [1, 80]}), measured(spec(), sample), 1000, Node(10), nodes=10
     )
     groups = {group.name: group for group in plan.groups}
     assert (groups["text"].actors, groups["text"].hours) == (80, pytest.approx(5))
@@ -141,14 +162,14 @@ def test_a_pool_that_grows_is_planned_with_its_maximum(sample: Dataset) -> None:
 
 
 def test_what_was_not_measured_is_not_guessed(sample: Dataset, tmp_path: Path) -> None:
-    rates = measured(sample)
+    rates = measured(spec(), sample)
     without = {stage: rate for stage, rate in rates.cpu_s.items() if stage != "text"}
     with pytest.raises(PlanError, match="text did not run in the measured dataset"):
         make_plan(spec(), type(rates)(without, 0.1, 0.8, 100, 100), 1, Node())
     with pytest.raises(PlanError, match="too few CPUs"):
         make_plan(spec(text={"cpus": 4}), rates, 1, Node(cpus=2), nodes=8)
     with pytest.raises(PlanError, match="no finished source"):
-        measured(Dataset(tmp_path / "nothing"))
+        measured(spec(), Dataset(tmp_path / "nothing"))
 
 
 def test_the_command_plans_the_papers_corpus(sample: Dataset, tmp_path: Path) -> None:
@@ -210,7 +231,7 @@ def test_numbers_beyond_all_corpora_are_refused_and_others_planned(
 def test_stages_that_ran_on_gpus_are_placed_on_the_planned_cards(sample: Dataset) -> None:
     totals = Totals(cpu_s=40.0, gpu_s=80.0, segments=10)
     add_usage(sample.storage, Usage([StageUsage("text", "scores.text", "gpus", 1, 1.0, 0, totals)]))
-    rates, node = measured(sample), Node(cpus=64, gpus=8, gpu_gb=24)
+    rates, node = measured(spec(), sample), Node(cpus=64, gpus=8, gpu_gb=24)
     plan = make_plan(spec(text="craft"), rates, 1000, node, nodes=25)
     text = next(group for group in plan.groups if group.name == "text")
     assert (text.gpu_hours, text.actors, plan.bottleneck) == (pytest.approx(800), 200, "text")
