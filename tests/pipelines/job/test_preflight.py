@@ -48,7 +48,7 @@ def films(tmp_path: Path) -> Path:
 
 
 def curate(*arguments: object) -> Result:
-    return CliRunner().invoke(main, ["curate", *map(str, arguments)])
+    return CliRunner().invoke(main, ["curate", "--preset=none", *map(str, arguments)])
 
 
 def refused(result: Result) -> str:

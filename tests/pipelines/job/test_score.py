@@ -30,6 +30,7 @@ from pipelines.errors import Refused
 from pipelines.job.output import locked
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import resolve
+from pipelines.spec.presets import with_preset
 from pipelines.store import small_sources
 from pipelines.store.missing_scores import Measure
 from tests.media import film, small_bikes
@@ -286,7 +287,7 @@ def test_curate_names_the_command_that_adds_what_a_dataset_lacks(dataset: Datase
     said, command = str(refusal.value).split("; add them with: clipmill ")
     assert said == f"{root} holds this job without some of its scores"
     _, _, *options = shlex.split(command)
-    assert resolve(str(root), tuple(options[1::2])) == spec
+    assert resolve(str(root), tuple(options[1::2])) == with_preset(spec)
     with pytest.raises(Refused, match="holds another job"):  # that is not all that differs
         curate(spec.model_copy(update={"clips": spec.clips.model_copy(update={"max": 5.0})}))
 

@@ -60,7 +60,7 @@ def test_a_job_is_submitted_followed_and_done(
     monkeypatch.chdir(tmp_path)
     done = clipmill("submit", str(spec), "--ray", "--address", ray_cluster.dashboard, "--wait")
     assert done.exit_code == 0, done.output
-    job, *log = done.output.splitlines()
+    job, *log = done.stdout.splitlines()
     assert any("1/1 video" in line for line in log)
     dataset = Dataset(tmp_path / "out")  # relative paths were made absolute before they were sent
     assert dataset.sources()["status"].to_pylist() == ["ok"]
@@ -82,7 +82,7 @@ def test_a_job_is_stopped_and_says_so(ray_cluster: Cluster, tmp_path: Path) -> N
     spec.write_text(f"input: {{uris: {tmp_path}}}\noutput: {tmp_path / 'out'}\nscores: {{text: off}}\n")
     submitted = clipmill("submit", str(spec), "--ray", "--installed", "--address", ray_cluster.dashboard)
     assert submitted.exit_code == 0, submitted.output
-    job = submitted.output.strip()
+    job = submitted.stdout.strip()
     address = ("--ray", "--address", ray_cluster.dashboard)
     deadline = time.monotonic() + 120
     while clipmill("status", job, *address).output.strip() == "PENDING" and time.monotonic() < deadline:
