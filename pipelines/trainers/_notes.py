@@ -67,7 +67,7 @@ def _audio_notes(plan: ExportPlan, trainer: Trainer, files: int) -> list[str]:
         )
     untranscribed = _files(clip for clip in audible if clip_transcript(clip.row) is None)
     effects = ["their captions lack any spoken words"] if plan.template and plan.template.has_speech else []
-    if has_audio_loss and plan.at_pauses:
+    if has_audio_loss:
         effects.append("they may end in the middle of a sentence")
     if untranscribed and effects:
         fact = f"{untranscribed} of {plural(files, 'file has', 'files have')} audio but no transcript"

@@ -33,16 +33,9 @@ def pack(frames: int, lengths: Lengths) -> list[int]:
     return pieces
 
 
-def placed(pieces: Sequence[int], frames: int, words: Sequence[tuple[float, float]] = ()) -> tuple[Stretch, ...]:
-    """Pieces of these lengths in a row, in the middle of a clip; or where they cut least into its spoken words, which
-    are given as (start, end) in frames."""
-    edges, spare = list(accumulate(pieces, initial=0)), frames - sum(pieces)
-
-    def cost(shift: int) -> tuple[int, int]:
-        depth = sum(max(0, min(shift + edge - start, end - shift - edge)) for edge in edges for start, end in words)
-        return round(depth), abs(shift - spare // 2)
-
-    shift = min(range(spare + 1), key=cost) if words else spare // 2
+def placed(pieces: Sequence[int], frames: int) -> tuple[Stretch, ...]:
+    """Pieces of these lengths in a row, in the middle of a clip."""
+    edges, shift = accumulate(pieces, initial=0), (frames - sum(pieces)) // 2
     return tuple(Stretch(shift + start, length) for start, length in zip(edges, pieces, strict=False))
 
 

@@ -3,7 +3,7 @@
 import math
 import shlex
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
@@ -28,7 +28,7 @@ from pipelines.trainers._masks import Still, name_part, still_mask
 from pipelines.trainers._shared_sizes import NO_SHARED_SIZE as NO_SHARED_SIZE
 from pipelines.trainers._shared_sizes import TINY as TINY
 from pipelines.trainers._shared_sizes import TOO_SMALL as TOO_SMALL
-from pipelines.trainers._shared_sizes import Clips, Shape, Sizing, size_notes
+from pipelines.trainers._shared_sizes import Shape, Sizing, size_notes
 from pipelines.trainers._template import Piece, Template
 from pipelines.trainers.captions import Captioner
 from pipelines.trainers.kept import Kept, open_kept
@@ -61,6 +61,18 @@ _ENOUGH = 0.01  # of a frame: durations are sums of rounded numbers
 _SILENT_LUFS = -70  # the `loudness` of a track on which nothing is heard
 
 
+class FixedFile(NamedTuple):
+    """A file in the folder that stays as it is. `stem`: its clip's id, and its crop if it has one."""
+
+    stem: str
+    size: Size
+    stretch: Stretch
+
+
+Fixed = Mapping[str, Sequence[FixedFile]]
+"""By clip id."""
+
+
 class NoCaptions(DatasetError):
     """No clip has the caption that is asked for."""
 
@@ -90,6 +102,8 @@ class Planned:
     """The stretches that end in the middle of a sentence."""
     masks: Mapping[Stretch, Still] = field(default_factory=dict)
     """Of the stretches that show an overlay."""
+    is_fixed: bool = False
+    """Its size and its stretches are those of its files in the folder."""
 
     def delivery(self, model: Model | None, audio: Audio) -> Delivery:
         """What makes its files."""
@@ -164,13 +178,11 @@ class ExportPlan:
     notes: list[str] = field(default_factory=list)
     """What to know before training on it, one sentence each."""
     sizing: Sizing | None = None
-    """None if clips are copied, or if each shape has its own size, as in the folders of earlier releases."""
+    """None if clips are copied."""
     template: Template | None = None
     """Composes each file's caption; `Planned.caption` is then only its `{caption}`."""
     captioners: Mapping[str, Choice] = field(default_factory=dict)
     """By role, the models that write `Planned.anew`."""
-    at_pauses: bool = False
-    """Whether pieces with dialogue end between sentences. In the folder of an earlier release they stay in place."""
     deleted: dict[str, Planned] = field(default_factory=dict)
     """The files that are left out because a person has deleted them from the folder, each with its clip."""
 
@@ -224,24 +236,22 @@ def plan(
     caption: Captioner,
     *,
     lengths: Lengths | None = None,
-    size: Size | None = None,
-    known: Collection[Bucket] = (),
     split: str = "train",
     sizing: Sizing | None = None,
     template: Template | None = None,
     known_lengths: Lengths = (),
+    fixed: Fixed | None = None,
     reads_masks: bool = False,
 ) -> ExportPlan:
     """Plan the export of a decision's clips for a model; for none, as they were cut.
 
     Args:
         lengths: in frames; those that fit the clips when None.
-        size: (width, height) whose area no clip exceeds; the model's when None.
-        known: buckets of an earlier export, whose lengths and sizes are kept to where they fit.
         split: of a decision with a validation split; the other one is left out.
-        sizing: in place of `size`. Without it, known buckets are taken for those of an earlier release.
+        sizing: by default, no clip exceeds the area of the model's size.
         template: composes the captions; `caption` gives its `{caption}`.
-        known_lengths: those that the earlier export was planned with; earlier releases did not record them.
+        known_lengths: those of an earlier export, which are kept to where they fit.
+        fixed: the clips that are not planned anew, unless their crop has changed or their lengths are not asked for.
         reads_masks: of the trainer. Without it, clips with a mask are left out.
 
     Raises:
@@ -252,7 +262,7 @@ def plan(
     spoken = (*writing.COLUMNS, writing.EDITED) if model and model.makes_audio else ()
     columns = [name for name in (*_OPTIONAL_COLUMNS, SOURCE_TYPE, OPT_OUT, *spoken) if name in stored]
     rows = _rows(exported, split, [*columns, *(template.columns(stored) if template else ())])
-    found = ExportPlan(model, notes=exported.warnings(), template=template, at_pauses=bool(known_lengths) or not known)
+    found = ExportPlan(model, notes=exported.warnings(), template=template)
     found.notes += secrets_warning(sum(without_secrets(row["source_uri"]) != row["source_uri"] for row in rows))
     captioned = []
     for row in rows:
@@ -279,14 +289,13 @@ def plan(
     if model is None:
         found.clips = [Planned(row, text, (row["width"], row["height"])) for row, text in captioned]
     else:
-        found.sizing = sizing or (None if known else Sizing(size or model.size))
+        found.sizing = sizing = sizing or Sizing(model.size)
         counts = Counter(_frames(row, model) for row, _ in captioned)
-        earlier = tuple(sorted({*_lengths(known, model), *known_lengths}))
-        if lengths is None and earlier:
-            lengths = extend(counts, model, earlier)
+        if lengths is None and known_lengths:
+            lengths = extend(counts, model, known_lengths)
         elif lengths is None:
             lengths = _new_lengths(found, captioned, counts, model)
-        _cut(found, captioned, model, lengths, size or model.size, known)
+        _cut(found, captioned, model, lengths, sizing, fixed or {})
     return found
 
 
@@ -318,7 +327,7 @@ def _frames(row: Mapping[str, Any], model: Model) -> int:
 def _speech(found: ExportPlan, row: Mapping[str, Any], model: Model) -> Speech | None:
     """None if the clip is cut without regard to its sentences."""
     is_heard = model.makes_audio or (found.template is not None and found.template.has_speech)
-    return Speech.of(row, _frames(row, model), model.rate_fps) if is_heard and found.at_pauses else None
+    return Speech.of(row, _frames(row, model), model.rate_fps) if is_heard else None
 
 
 def _new_lengths(
@@ -337,8 +346,8 @@ def _cut(
     clips: list[tuple[dict[str, Any], str]],
     model: Model,
     lengths: Lengths,
-    size: Size,
-    known: Collection[Bucket],
+    sizing: Sizing,
+    fixed: Fixed,
 ) -> None:
     """Choose sizes, and cut every clip into pieces."""
     frames = {row["clip_id"]: _frames(row, model) for row, _ in clips}
@@ -346,25 +355,29 @@ def _cut(
     found.lengths = tuple(length for length in lengths if length <= longest)
     if not found.lengths or all(min(row["width"], row["height"]) < model.size_step_px for row, _ in clips):
         raise DatasetError(_too_small(len(clips), longest, lengths[0], model))
-    shapes = {row["clip_id"]: (_shape(row, found.sizing), frames[row["clip_id"]]) for row, _ in clips}
-    if found.sizing is None:
-        chosen = _own_sizes(shapes, size, model, known)
-    else:
-        long_enough = {name: shape for name, shape in shapes.items() if shape[1] >= found.lengths[0]}
-        chosen = found.sizing.assign(long_enough, model.size_step_px, _staying(found.sizing, clips))
-        found.notes += size_notes(found.sizing, long_enough, chosen, model.size_step_px)
+    shapes = {row["clip_id"]: (_shape(row, sizing), frames[row["clip_id"]]) for row, _ in clips}
+    long_enough = {name: shape for name, shape in shapes.items() if shape[1] >= found.lengths[0]}
+    chosen = sizing.assign(long_enough, model.size_step_px, _staying(sizing, clips))
+    found.notes += size_notes(sizing, long_enough, chosen, model.size_step_px)
     shortest = f"{TOO_SHORT} {plural(found.lengths[0], 'frame')} ({found.lengths[0] / model.rate_fps:.1f} s)"
     if lengths[0] == model.shortest and not model.only_lengths:
         shortest += "; --frames takes shorter ones"
     for row, text in clips:
         its_size = chosen.get(row["clip_id"], shortest)
         pieces = pack(frames[row["clip_id"]], found.lengths)
-        if isinstance(its_size, str):
+        if as_it_is := _as_in_folder(row, text, fixed.get(row["clip_id"], ()), found.lengths):
+            _add(found, model, as_it_is)
+        elif isinstance(its_size, str):
             found.left_out.append(_left_out(row, row["duration_s"], its_size))
         elif not pieces:
             found.left_out.append(_left_out(row, row["duration_s"], shortest))
         else:
-            _add(found, model, Planned(row, text, its_size, label=model.label), pieces, frames[row["clip_id"]])
+            _add(found, model, _in_pieces(found, model, Planned(_framed(row, its_size), text, its_size), pieces))
+    if staying := sum(clip.is_fixed for clip in found.clips):
+        found.notes.append(
+            f"{plural(staying, 'clip keeps', 'clips keep')} the size and the pieces that this folder has; "
+            "a new folder may crop less, and ends pieces between sentences"
+        )
     if not found.clips:
         raise DatasetError(f"all {plural(len(clips), 'clip is', 'clips are')} left out: {'; '.join(found.reasons())}")
     sets = {choose(counts, model, most) for most in range(1, MOST + 1)} | {(model.longest,)}
@@ -372,8 +385,8 @@ def _cut(
         found.others[other] = kept(counts, other) / model.rate_fps
 
 
-def _shape(row: Mapping[str, Any], sizing: Sizing | None) -> Shape:
-    scale = row.get("real_scale") if sizing and sizing.real else 1
+def _shape(row: Mapping[str, Any], sizing: Sizing) -> Shape:
+    scale = row.get("real_scale") if sizing.real else 1
     if scale is None:
         raise DatasetError(
             f"--real-size: clip {row['clip_id']} has no real_scale; measure it with `clipmill score DATASET`, "
@@ -388,39 +401,47 @@ def _staying(sizing: Sizing, clips: list[tuple[dict[str, Any], str]]) -> dict[st
     sizes_by_id = {stem.partition("-")[0]: size for stem, size in sizing.placed.items()}
     found = {}
     for row, _ in clips:
-        clip_id = row["clip_id"]
-        if size := sizes_by_id.get(clip_id):
-            framed = sizes.framed(row["_delivery"], row, size)
-            stem = _repaired_stem(clip_id, framed) if framed.is_repaired else clip_id
-            if sizing.placed.get(stem) == size:
-                found[clip_id] = size
+        size = sizes_by_id.get(row["clip_id"])
+        if size and sizing.placed.get(_stem(_framed(row, size))) == size:
+            found[row["clip_id"]] = size
     return found
 
 
-def _own_sizes(clips: Clips, size: Size, model: Model, known: Collection[Bucket]) -> dict[str, Size | str]:
-    """As `Sizing.assign`, for the folder of an earlier release, whose files so stay as they are."""
-    amounts: Counter[Size] = Counter()
-    for shape, frames in clips.values():
-        amounts[shape.size] += frames
-    chosen = sizes.choose(amounts, math.prod(size), model.size_step_px, dict.fromkeys(each[:2] for each in known))
-    too_small = f"{TOO_SMALL} {model.size_step_px} pixels"
-    return {name: chosen.get(shape.size, too_small) for name, (shape, _) in clips.items()}
+def _framed(row: Mapping[str, Any], size: Size) -> dict[str, Any]:
+    return {**row, "_delivery": sizes.framed(row["_delivery"], row, size)}
 
 
-def _add(found: ExportPlan, model: Model, clip: Planned, pieces: list[int], frames: int) -> None:
-    """Add a clip of so many frames, cut to these lengths."""
-    row = clip.row
-    if found.sizing is not None:
-        row = {**row, "_delivery": sizes.framed(row["_delivery"], row, clip.size)}
-    if speech := _speech(found, row, model):
+def _stem(row: Mapping[str, Any]) -> str:
+    """How the names of the clip's converted files begin."""
+    return _repaired_stem(row["clip_id"], row["_delivery"]) if row["_delivery"].is_repaired else str(row["clip_id"])
+
+
+def _as_in_folder(row: Mapping[str, Any], text: str, files: Sequence[FixedFile], lengths: Lengths) -> Planned | None:
+    """Return the clip as these files have it, if they have its present crop and one of these lengths each."""
+    if not files or any(file.stretch.frames not in lengths for file in files):
+        return None
+    stem, size, _ = files[0]
+    stretches = sorted({file.stretch for file in files if file[:2] == (stem, size)}, key=lambda each: each.start)
+    for shown in (_framed(row, size), row):  # the crop follows the faces, or is in the middle
+        if _stem(shown) == stem:
+            return Planned(shown, text, size, tuple(stretches), is_fixed=True)
+    return None
+
+
+def _in_pieces(found: ExportPlan, model: Model, clip: Planned, pieces: list[int]) -> Planned:
+    """Return the clip cut to these lengths, or else between its sentences."""
+    if speech := _speech(found, clip.row, model):
         stretches = speech.pieces(found.lengths)
-        clip = replace(clip, mid_sentence=frozenset(filter(speech.is_cut, stretches)))
-    else:
-        stretches = placed(pieces, frames, () if found.at_pauses else _words_of_earlier_releases(row, model))
-    used = sum(each.frames for each in stretches)
+        return replace(clip, stretches=stretches, mid_sentence=frozenset(filter(speech.is_cut, stretches)))
+    return replace(clip, stretches=placed(pieces, _frames(clip.row, model)))
+
+
+def _add(found: ExportPlan, model: Model, clip: Planned) -> None:
+    """Add those of the clip's stretches that have a caption."""
+    row, used = clip.row, sum(each.frames for each in clip.stretches)
     is_silent = row.get("loudness") is not None and row["loudness"] <= _SILENT_LUFS
-    clip = replace(clip, row=row, stretches=stretches, mute=is_silent and not model.learns_silence)
-    if spare := frames - used:
+    clip = replace(clip, label=model.label, mute=is_silent and not model.learns_silence)
+    if spare := _frames(row, model) - used:
         found.left_out.append(_left_out(row, spare / model.rate_fps, TRIMMED))
     captioned = tuple(each for each, text in zip(clip.stretches, found.captions(clip), strict=True) if text)
     if lost := used - sum(each.frames for each in captioned):
@@ -436,17 +457,6 @@ def _masks(clip: Planned, model: Model) -> dict[Stretch, Still]:
         if mask := mask_between(whole, piece.start_s, piece.end_s):
             found[stretch] = still_mask(mask, clip.size, model.size_step_px)
     return found
-
-
-def _words_of_earlier_releases(row: Mapping[str, Any], model: Model) -> list[tuple[float, float]]:
-    """The words, in frames, around which they placed pieces: only for MiniMax-H3."""
-    timed = (row.get("transcript_words") or ()) if model.keeps_audio and model.template_is_default else ()
-    return [(word["start_s"] * model.rate_fps, word["end_s"] * model.rate_fps) for word in timed]
-
-
-def _lengths(buckets: Collection[Bucket], model: Model) -> Lengths:
-    """Those of a folder. An earlier release wrote some that the trainer would trim."""
-    return tuple(sorted({max(model.fitting(bucket.frames), model.frame_step + 1) for bucket in buckets}))
 
 
 def _too_small(clips: int, longest: int, shortest: int, model: Model) -> str:

@@ -1,17 +1,21 @@
 """The whole export for a trainer: what the command, the dashboard and the service ask for."""
 
+import math
 import re
 import shlex
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from curation.clips.clip import Stretch
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name
+from pipelines.catalog.migrations.trainer_folders import FIXED
 from pipelines.trainers._destination import Destination
-from pipelines.trainers._folder_edits import leave_out_deleted
+from pipelines.trainers._folder_edits import LEAVING, leave_out_deleted
 from pipelines.trainers._notes import notes
 from pipelines.trainers._owners import clip_id_of, removed_clips
 from pipelines.trainers._piece_captions import roles_for
@@ -21,10 +25,12 @@ from pipelines.trainers.captions import captioner, generated_kind
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.lengths import Lengths
 from pipelines.trainers.locations import remember
-from pipelines.trainers.plan import ExportPlan, NothingKept, plan
+from pipelines.trainers.plan import ExportPlan, Fixed, FixedFile, NothingKept, plan
 from pipelines.trainers.sizes import Size
 from pipelines.trainers.target import MODELS, Model, Trainer
 from pipelines.trainers.write import Record, Written, open_folder, write
+
+_FILE = re.compile(r"(?P<width>\d+)x(?P<height>\d+)x(?P<frames>\d+)/(?P<stem>[^-]+(-crop\w+)?)-(?P<start>\d+)")
 
 
 @dataclass(frozen=True)
@@ -78,6 +84,7 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         caption = captioner(order.caption, order.trigger)
     else:
         caption = captioner(order.caption) if order.caption != "none" else lambda row: ""
+    sizing = _sizing(order, trainer, model, record) if model else None
     try:
         found = plan(
             dataset,
@@ -85,12 +92,11 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
             model,
             caption,
             lengths=_lengths(order, model),
-            size=order.size,
-            known=record.buckets,
             split=order.split,
-            sizing=_sizing(order, trainer, model, record) if model else None,
+            sizing=sizing,
             template=template,
-            known_lengths=tuple(record.lengths),
+            known_lengths=_known_lengths(record, model) if model else (),
+            fixed=_fixed(record) if sizing and _keeps_sizes(record, sizing) else None,
             reads_masks=trainer.reads_masks and (model is None or model.takes_masks),
         )
     except NothingKept as error:  # after any other error, the corrected command removes those clips
@@ -193,8 +199,8 @@ def _plan_piece_captions(found: ExportPlan, dataset: Dataset, order: Order) -> N
         raise DatasetError(f"--piece-captions: the job of {dataset} has no captioner; see models.roles in its job.yaml")
 
 
-def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Sizing | None:
-    """What is asked, else the size that the folder was written with; None for the folder of an earlier release."""
+def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Sizing:
+    """What is asked, else the size that the folder was written with."""
     if order.max_sizes is not None and (order.max_sizes < 1 or order.exact_size is not None):
         raise DatasetError("--max-sizes takes a number from 1 up, and does not go with --exact-size")
     if order.exact_size is not None:
@@ -205,19 +211,40 @@ def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Siz
             near = "x".join(str(max(step, side // step * step)) for side in order.exact_size)
             raise DatasetError(f"--exact-size: {order.trainer} takes multiples of {step} for {model.name}: try {near}")
         return Sizing(order.exact_size, exact=True, full_buckets=trainer.full_buckets, real=order.real_size)
-    if record.files and not record.sizing and order.max_sizes is None and not order.real_size:
-        return None
     earlier = Sizing.parse(record.sizing) if record.files and record.sizing else Sizing(model.size)
     stays_exact = earlier.exact and order.size is None and order.max_sizes is None
     is_real = order.real_size or (earlier.real and order.size is None)
     asked = Sizing(order.size or earlier.size, stays_exact, order.max_sizes, trainer.full_buckets, real=is_real)
-    return replace(asked, placed=_placed(record)) if str(asked) == record.sizing else asked
+    return replace(asked, placed=_placed(record)) if _keeps_sizes(record, asked) else asked
+
+
+def _keeps_sizes(record: Record, asked: Sizing) -> bool:
+    """Whether the folder's sizes are what is asked for. If it has not recorded that, they must only fit."""
+    if record.sizing:
+        return str(asked) == record.sizing
+    fits = all(math.prod(bucket[:2]) <= math.prod(asked.size) for bucket in record.buckets)
+    return fits and not (asked.exact or asked.most or asked.real)
 
 
 def _placed(record: Record) -> dict[str, Size]:
     """`Sizing.placed`."""
-    names = (re.match(r"(\d+)x(\d+)x\d+/([^-]+(?:-crop\w+)?)", name) for name in record.files)
-    return {found[3]: (int(found[1]), int(found[2])) for found in names if found}
+    names = map(_FILE.match, record.files)
+    return {found["stem"]: (int(found["width"]), int(found["height"])) for found in names if found}
+
+
+def _fixed(record: Record) -> Fixed:
+    files = defaultdict(list)
+    for name, file in record.files.items():
+        if FIXED in file and LEAVING not in file and (found := _FILE.match(name)):
+            width, height, frames, start = map(int, found.group("width", "height", "frames", "start"))
+            files[clip_id_of(name)].append(FixedFile(found["stem"], (width, height), Stretch(start, frames)))
+    return files
+
+
+def _known_lengths(record: Record, model: Model) -> Lengths:
+    """Those of a folder, as the trainer would trim them."""
+    used = {max(model.fitting(bucket.frames), model.frame_step + 1) for bucket in record.buckets}
+    return tuple(sorted(used.union(record.lengths)))
 
 
 def _lengths(order: Order, model: Model | None) -> Lengths | None:

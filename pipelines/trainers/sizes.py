@@ -1,11 +1,7 @@
-"""Which size each clip is given: never larger than it is, never more pixels than asked for, and little cut off.
-
-Few sizes are enough here, too. So films of nearly one shape share the size of the commonest among them.
-"""
+"""Which size each clip is given: never larger than it is, never more pixels than asked for, and little cut off."""
 
 import math
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -14,42 +10,12 @@ from curation.clips.delivery import Box, Delivery
 Size = tuple[int, int]
 """(width, height) in pixels."""
 
-_MOST_CUT = 0.08
-"""Share of the picture that may be cut off so that a clip can share a size: 1.85:1 joins 16:9, 2.39:1 does not."""
-
-
-def choose(clips: Counter[Size], area: int, step: int, known: Iterable[Size] = ()) -> dict[Size, Size]:
-    """The size for each size of clips; one that is smaller than `step` gets none.
-
-    Args:
-        clips: how much there is of each size; the commonest choose first.
-        area: pixels that no result exceeds.
-        step: width and height are multiples of it.
-        known: sizes that are used already, if they fit.
-    """
-    chosen: dict[Size, Size] = {}
-    used = list(known)
-    for size, _ in sorted(clips.items(), key=lambda each: (-each[1], each[0])):
-        fitting = [each for each in used if _fits(each, size, area) and _cut(each, size) <= _MOST_CUT]
-        # Not a size that is much smaller than the clip could have.
-        own = best(size, area, step)
-        fitting = [each for each in fitting if own is None or math.prod(each) >= (1 - 2 * _MOST_CUT) * math.prod(own)]
-        found = max(fitting, key=lambda each: _shown(each, size), default=own)
-        if found is not None:
-            chosen[size] = found
-            used.append(found)
-    return chosen
-
 
 def best(size: Size, area: int, step: int) -> Size | None:
     """The size that shows the most of a clip's picture, in pixels; None for a clip that is smaller than `step`."""
     widths = range(step, size[0] + 1, step)
     sizes = ((width, min(size[1], area // width) // step * step) for width in widths)
     return max((each for each in sizes if each[1]), key=lambda each: (_shown(each, size), each), default=None)
-
-
-def _fits(size: Size, clip: Size, area: int) -> bool:
-    return size[0] <= clip[0] and size[1] <= clip[1] and math.prod(size) <= area
 
 
 def _cut(size: Size, clip: Size) -> float:

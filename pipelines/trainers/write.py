@@ -28,6 +28,7 @@ from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.stored_records import NewerFormat, parse_record
 from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.migrations.trainer_folders import FIXED, migrated_folder
 from pipelines.catalog.tables.media import stored_media
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.export.limits import rendering_limits
@@ -69,9 +70,9 @@ class Record:
     version: int = 1
     """Of this record's own format."""
     sizing: str = ""
-    """The `Sizing` of its clips; empty if they are copies, or if an earlier release chose their sizes."""
+    """The `Sizing` of its clips; empty if they are copies."""
     lengths: list[int] = field(default_factory=list)
-    """Those that its pieces were chosen from; empty if an earlier release placed them."""
+    """Those that its pieces were chosen from."""
 
     @property
     def buckets(self) -> list[Bucket]:
@@ -135,7 +136,7 @@ def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Reco
     if (there.trainer, there.model) != (trainer.name, model):
         was = f"{there.trainer}, {there.model or 'clips as cut'}"
         raise DatasetError(f"{folder} holds an export for {was}: give this one another folder")
-    return there
+    return Record(**migrated_folder(vars(there)))
 
 
 def write(
@@ -169,7 +170,7 @@ def _write(
     pieces = PieceCaptions(plan, record.files)
     pieces.load()  # so that an export without its captioner fails before it encodes anything
     record.sizing = str(plan.sizing or "")
-    record.lengths = list(plan.lengths) if plan.at_pauses else []
+    record.lengths = list(plan.lengths)
     owner, done = Owner(dataset), Written(left_out=list(plan.left_out))
     before = dict(record.files)
     remove_byte_order_marks(out, before)
@@ -184,6 +185,9 @@ def _write(
     for name, clip in planned.items():
         record.files[name] = file = before.get(name, {}) | owner.stamp(clip.row["source_uri"])
         file.pop(LEAVING, None)
+        file.pop(FIXED, None)
+        if clip.is_fixed:
+            file[FIXED] = "yes"
         file[TRIMMED] = str(trimmed_frames(clip, plan.model))
         if name in plan.deleted:
             file.setdefault("caption", "")  # a finished file without its video is one that was deleted

@@ -92,9 +92,8 @@ def test_each_piece_has_its_own_words_and_an_edit_does_not_spread_to_other_words
     assert "w9" in next(out.glob("64x64x243/*.txt")).read_text()
 
 
-def test_pieces_are_moved_out_of_words() -> None:
+def test_a_piece_without_speech_lies_in_the_middle() -> None:
     assert lengths.placed([124], 144)[0].start == 10
-    assert lengths.placed([124], 144, [(6, 12), (133, 137)])[0].start == 13
 
 
 def speaking(*sentences: tuple[float, float]) -> dict[str, Any]:
@@ -130,10 +129,12 @@ def test_a_piece_without_a_pause_nearby_keeps_its_length_and_is_pointed_out(tmp_
 
 def test_the_pieces_in_the_folder_of_an_earlier_release_stay_in_place(tmp_path: Path) -> None:
     dataset, asked = dataset_of(tmp_path / "data", **speaking((0, 9.4), (9.6, 14))), order(lengths=(226, 260))
-    record = {"trainer": "musubi-tuner", "model": "minimax-h3", "files": {"64x64x260/other-0001": {"dataset": "other"}}}
+    files = {f"64x64x260/{dataset.clips()['clip_id'][0]}-0003": {"dataset": str(dataset)}}
+    record = {"trainer": "musubi-tuner", "model": "minimax-h3", "files": files}
     (tmp_path / ".clipmill.json").write_text(json.dumps(record | {"sizing": "1344x768"}))
     assert preview(dataset, asked).clips[0].stretches[0].frames == 226
-    assert preview(dataset, asked, tmp_path).clips[0].stretches[0].frames == 260
+    assert preview(dataset, asked, tmp_path).clips[0].names == list(files)
+    assert preview(dataset, order(lengths=(226,)), tmp_path).clips[0].stretches[0].frames == 226
 
 
 @pytest.mark.parametrize("clip", [{"audio_s": 0}, {"loudness": -70.0}])

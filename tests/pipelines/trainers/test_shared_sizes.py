@@ -2,7 +2,6 @@
 
 import json
 import math
-from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -181,16 +180,21 @@ def test_clips_stay_in_their_buckets_when_a_folder_grows(tmp_path: Path) -> None
     assert max(map(math.prod, planned(dataset, out, size=(416, 240)).values())) <= 416 * 240
 
 
-def test_the_folder_of_an_earlier_release_keeps_a_size_for_each_shape(tmp_path: Path) -> None:
-    dataset, out = dataset_of(tmp_path / "data", DOZEN), tmp_path / "out"
-    before = sizes.choose(Counter(DOZEN), 832 * 480, 16)
-    files = {f"{width}x{height}x45/other-0001": {"dataset": "other"} for width, height in before.values()}
-    out.mkdir()
+def test_the_folder_of_an_earlier_release_keeps_its_files_and_plans_only_new_clips(tmp_path: Path) -> None:
+    """Today's planner would move the crop to the face, and give both clips 832x480."""
+    face = {"face_left": 0.0, "face_top": 0.2, "face_right": 0.1, "face_bottom": 0.5}
+    dataset, out = dataset_of(tmp_path / "data", [(1920, 1080), (1920, 1036), (720, 1280)], columns=face), tmp_path
+    ids = {row["height"]: row["clip_id"] for row in dataset.clips().to_pylist()}
+    names = {f"816x480x45/{ids[1080]}-0002", f"848x464x45/{ids[1036]}-0000"}
+    files = {name: {"dataset": str(dataset)} for name in names}
     (out / ".clipmill.json").write_text(json.dumps({"trainer": "musubi-tuner", "model": "wan", "files": files}))
-    assert len(set(before.values())) > 4
     for _ in range(2):
-        assert planned(dataset, out) == before
+        plan = preview(dataset, Order("musubi-tuner", "all"), out)
+        (new,) = {name for clip in plan.clips for name in clip.names} ^ names
+        assert new.startswith(f"480x832x45/{ids[1280]}")
+        assert any("2 clips keep the size and the pieces" in note for note in plan.notes)
         with_record(dataset, out, "all")
+    assert max(map(math.prod, planned(dataset, out, size=(416, 240)).values())) <= 416 * 240
 
 
 @pytest.mark.parametrize(("face", "shows_bar"), [((0.0, 0.2, 0.1, 0.5), True), ((None,) * 4, False)])

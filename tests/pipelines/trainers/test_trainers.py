@@ -94,7 +94,7 @@ def test_long_clips_are_preferred_and_none_is_below_two_seconds() -> None:
 
 @given(st.tuples(st.integers(8, 4000), st.integers(8, 4000)), st.sampled_from([16, 32, 64]))
 def test_no_clip_is_enlarged_and_every_size_is_one_that_the_model_takes(clip: tuple[int, int], step: int) -> None:
-    chosen = sizes.choose(Counter([clip]), 832 * 480, step).get(clip)
+    chosen = sizes.best(clip, 832 * 480, step)
     if min(clip) < step:
         assert chosen is None
     else:
@@ -103,13 +103,6 @@ def test_no_clip_is_enlarged_and_every_size_is_one_that_the_model_takes(clip: tu
         assert chosen[1] <= clip[1]
         assert math.prod(chosen) <= 832 * 480
         assert chosen[0] % step == chosen[1] % step == 0
-
-
-def test_films_of_nearly_one_shape_share_a_size() -> None:
-    films = Counter({(1920, 1080): 50, (1920, 1036): 10, (1916, 1076): 3, (1920, 800): 5})
-    chosen = sizes.choose(films, 832 * 480, 16)
-    assert chosen[1920, 1080] == chosen[1920, 1036] == chosen[1916, 1076] == (832, 480)
-    assert chosen[1920, 800] == (976, 400)
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
