@@ -39,7 +39,7 @@ FOLDERS = {
 CATALOG = "scores verdicts statistics words dataset tables migrations transaction outputs rows decisions queries"
 """The same inside `pipelines.catalog`."""
 TRAINING = (
-    "_groups run_file output_lock _output stage_data step family checkpoints launch reports _adapters "
+    "migrations _groups run_file output_lock _output stage_data step family checkpoints launch reports _adapters "
     "stage export validation _captions _checks run tools ray_launch"
 )
 """The same inside `model.training`."""

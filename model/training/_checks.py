@@ -19,13 +19,14 @@ from model.training.checkpoints.manifest import (
 )
 from model.training.checkpoints.results import origin_settings
 from model.training.family import as_family
+from model.training.migrations import ACCURATE_COLORS, RESAMPLES, migrated_settings
 from model.training.run_file.config import DataConfig, LoraConfig, StageConfig, TrainConfig, compute_of, data_of
 from model.training.run_file.config_file import ConfigError
 from model.training.stage import run_settings
 from model.training.stage_data.latents_check import check_autoencoder
 from model.training.stage_data.run_data import RunData
-from model.training.stage_data.samples import ACCURATE_COLORS, RESAMPLES, StageData, stage_data, unused_data
-from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, StageShards, held_out_shards
+from model.training.stage_data.samples import StageData, stage_data, unused_data
+from model.training.stage_data.stage_shards import StageShards, held_out_shards
 from model.training.step.costs import MemoryEstimate, StageCosts
 from model.training.step.layout import Hardware, Layout, choose_layout
 from model.training.validation import clips_to_sample
@@ -43,10 +44,8 @@ def checked_data(config: TrainConfig, stage: StageConfig, model: Any) -> StageDa
         pinned, held_out = _pinned_data(config, stage)
         data = stage_data(
             pinned, replace(stage, data=None), seed=config.seed, size_multiple=family.size_multiple,
-            held_out=held_out, keep_overlap=began is not None and began.get(HELD_OUT) is None,
-            keep_validation_side=began is not None and VALIDATION_SIDE not in began,
-            accurate_colors=began is None or ACCURATE_COLORS in began, motion=family.needs_motion,
-            resample=family.resamples and (began is None or RESAMPLES in began),
+            held_out=held_out, accurate_colors=began is None or began[ACCURATE_COLORS], motion=family.needs_motion,
+            resample=family.resamples and (began is None or began[RESAMPLES]),
         )  # fmt: skip
         if stage.name == config.stages[0].name:
             data.warnings += unused_data(config)
@@ -68,12 +67,12 @@ def _pinned_data(config: TrainConfig, stage: StageConfig) -> tuple[DataConfig, l
 
 
 def _settings_begun_with(config: TrainConfig, stage: StageConfig) -> Mapping[str, Any] | None:
-    """The settings of the stage's checkpoint, if it has one. Earlier releases left out fewer clips."""
+    """The settings of the stage's checkpoint, if it has one."""
     if stage not in config.stages:
         return None
     folder = stage_folder(config, config.stages.index(stage) + 1) / "checkpoints"
     manifest = newest_manifest(folder)
-    return manifest.settings if manifest else None
+    return migrated_settings(manifest.settings) if manifest else None
 
 
 def settings_like(config: TrainConfig, stage: StageConfig, folder: Folder, manifest: Manifest | None) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 
 The first rank owns it (`curation.storage.locks`), and all ranks write through its claim. An attempt that its launcher
 has given up may be frozen with the lock in its hand, so the next attempt of the same run takes the lock from it.
-`.attempt.json` names that run, and its number tells a rank, also one of version 0.9, that it has been replaced.
+`.attempt.json` names that run, and its number tells a rank that it has been replaced.
 """
 
 import json

@@ -28,6 +28,7 @@ from model.training._output import (
     write_file,
 )
 from model.training.checkpoints.model_files import by_content, kept_start
+from model.training.migrations import migrated_settings
 
 log = logging.getLogger("clipmill.train")
 MANIFEST = "manifest.json"
@@ -37,21 +38,11 @@ _KEPT_TIMED = 2  # so that a damaged one costs little
 STARTED_FROM = "started_from"
 """The setting that names the result of the stage before."""
 _DAMAGE_NOTE, _DAMAGED_MANIFEST = "damaged.txt", "manifest.damaged"
-_FOLDER = re.compile(r"step-(\d+)(\.tmp)?")  # earlier releases wrote into a temporary folder
+_FOLDER = re.compile(r"step-(\d+)")
 _CHECKSUM = "crc32"
 RETUNED = {"learning_rate", "warmup_steps", "max_grad_norm", "weight_decay", "beta1", "beta2"}
 RETUNED |= {"schedule", "final_learning_rate"}
 """Settings that may change on the way: a rate lowered after a loss that was not finite, or for the last steps."""
-_BEFORE_THEY_WERE_SETTINGS = {
-    "uncaptioned": "skip",
-    "data.mix": [1.0],
-    "schedule": "constant",
-    "optimizer": "adamw",
-    "image_frames": "any",
-    "frame_buckets": [],
-    "trigger_word": "",
-    "trigger_alone": False,
-}
 
 
 class CheckpointProblem(Exception):
@@ -68,11 +59,7 @@ class PassingCheckpointProblem(CheckpointProblem, OSError):
 
 @dataclass(frozen=True)
 class Manifest:
-    """What a checkpoint says about itself.
-
-    Version 0.9 deletes a checkpoint whose manifest has any other key, even `format`. New facts go into `notes` or
-    `settings`.
-    """
+    """What a checkpoint says about itself."""
 
     step: int
     settings: dict[str, Any]  # what must be the same to go on from it
@@ -170,7 +157,7 @@ def compare_settings(manifest: Manifest, now: Mapping[str, Any], where: Folder) 
     Raises:
         CheckpointProblem: names what differs, beyond what may be tuned on the way (RETUNED).
     """
-    then = _BEFORE_THEY_WERE_SETTINGS | manifest.settings
+    then = migrated_settings(manifest.settings)
     follows_a_stage = then.get(STARTED_FROM, "model.start") != "model.start"
     now = by_content(then, json.loads(json.dumps(now)), follows_a_stage=follows_a_stage)
     differ = [k for k in sorted(then.keys() & now.keys()) if then[k] != now[k]]
@@ -216,11 +203,7 @@ def set_aside(folder: Folder, step: int, reason: str) -> None:
 def remove_incomplete(folder: Folder, *, also: int | None = None) -> None:
     """Delete what killed or failed writers have left. `also`: a step that is about to be written."""
     for entry in _entries(folder):
-        if (
-            entry.step == also
-            or entry.is_temporary
-            or not (entry.is_complete or entry.is_set_aside or is_there(entry.path / MANIFEST))
-        ):
+        if entry.step == also or not (entry.is_complete or entry.is_set_aside or is_there(entry.path / MANIFEST)):
             entry.remove()
 
 
@@ -253,12 +236,11 @@ class _Entry:
 
     path: Folder
     step: int
-    is_temporary: bool
     files: list[str]
 
     @property
     def is_complete(self) -> bool:
-        return MANIFEST in self.files and not self.is_temporary
+        return MANIFEST in self.files
 
     @property
     def is_set_aside(self) -> bool:
@@ -276,6 +258,6 @@ def _entries(folder: Folder) -> list[_Entry]:
     for file in file_sizes(folder):
         name, _, inside = file.partition("/")
         if inside and (match := _FOLDER.fullmatch(name)):
-            entry = entries.setdefault(name, _Entry(folder / name, int(match[1]), bool(match[2]), []))
+            entry = entries.setdefault(name, _Entry(folder / name, int(match[1]), []))
             entry.files.append(inside)
     return list(entries.values())

@@ -23,15 +23,12 @@ from model.data.photos import is_photo_folder, photo_notes
 from model.data.selection import ONE_FRAME, Selection, Wanted, advice, select
 from model.data.shards import DataError, find_shards, folder_of
 from model.data.table import SampleTable
+from model.training.migrations import ACCURATE_COLORS, RESAMPLES
 from model.training.run_file.config import DataConfig, StageConfig, TrainConfig, data_of
-from model.training.stage_data.stage_shards import HELD_OUT, VALIDATION_SIDE, OpenSet, StageShards
+from model.training.stage_data.stage_shards import OpenSet, StageShards
 
 _MIX_CYCLE = 100  # steps in which every shape gets its turns, so that the weights of a mix are met to a percent
 _STALE = "have stale latents"
-ACCURATE_COLORS = "data.accurate_colors"
-"""A setting of checkpoints. A stage that 0.9 or an earlier version began has none, and keeps its darker frames."""
-RESAMPLES = "data.resamples"
-"""The same for `Family.resamples`. A stage that 0.10 began has none, and keeps leaving out clips of other rates."""
 
 
 class Usage(NamedTuple):
@@ -77,8 +74,6 @@ class StageData:
     shapes: list[_Shape]
     warnings: list[str]
     held_out: Selection | None  # the held-out clips that suit the stage
-    keeps_overlap: bool
-    keeps_validation_side: bool = False
     config: DataConfig | None = None  # the stage's, with the versions that it reads
     needs_motion: bool = True
 
@@ -90,9 +85,7 @@ class StageData:
     @cached_property
     def settings(self) -> dict[str, Any]:
         """What a checkpoint records of the data."""
-        settings = self.shards.settings() | ({HELD_OUT: None} if self.keeps_overlap else {})
-        if self.keeps_validation_side:
-            settings.pop(VALIDATION_SIDE, None)
+        settings = self.shards.settings()
         if self.dataset.accurate_colors:
             settings[ACCURATE_COLORS] = True
         if self.dataset.resample:
@@ -124,8 +117,6 @@ def stage_data(
     seed: int,
     size_multiple: int,
     held_out: Sequence[str] = (),
-    keep_overlap: bool = False,
-    keep_validation_side: bool = False,
     accurate_colors: bool = True,
     motion: bool = True,
     resample: bool = False,
@@ -136,8 +127,6 @@ def stage_data(
         data: the run's.
         size_multiple: height and width in pixels must be multiples of this.
         held_out: the shards whose videos are not trained on.
-        keep_overlap: train on these videos and on second copies of clips all the same, as earlier releases did.
-        keep_validation_side: the same for videos of a validation split that have no held-out clip.
         accurate_colors: see `ACCURATE_COLORS`.
         motion, resample: as for `wanted_of`.
 
@@ -149,9 +138,7 @@ def stage_data(
     shards = StageShards.open(data, stage, held_out)
     choices = sizes(stage.height, stage.width, size_multiple, by_aspect=stage.aspect_buckets)
     wanted = wanted_of(stage, motion=motion, resample=resample)
-    choose = partial(
-        _chosen, wanted=wanted, choices=choices, keep_overlap=keep_overlap, keep_validation_side=keep_validation_side
-    )
+    choose = partial(_chosen, wanted=wanted, choices=choices)
     clips = choose(shards.sets)
     shapes = _shapes(clips, shards.table)
     weights = [sum(shape.weights) for shape in shapes]
@@ -185,11 +172,6 @@ def stage_data(
         summary += " in shapes " + ", ".join(sized)
     warnings = _crop_warning(clips, stage) + _latents_warning(clips) + _motion_warning(clips, wanted)
     warnings += _photo_warnings(shards, clips, shapes, stage) + _unused_warnings(shapes)
-    if (keep_overlap or keep_validation_side) and _summary(_chosen(shards.sets, wanted, choices)) != _summary(clips):
-        warnings.append(
-            "its checkpoint is of a release that trained on held-out videos or on second copies of clips, so it keeps "
-            "doing that, and its held-out loss may be too low. A new `output` leaves them out"
-        )
     reads_captions = stage.task == "text_to_video" and not stage.trigger_alone
     return StageData(
         dataset=dataset,
@@ -205,36 +187,23 @@ def stage_data(
         shapes=shapes,
         warnings=warnings,
         held_out=_held_out_clips(data, wanted, choices, held_out),
-        keeps_overlap=keep_overlap,
-        keeps_validation_side=keep_validation_side,
         config=data,
         needs_motion=motion,
     )
 
 
 def _chosen(
-    sets: list[OpenSet],
-    wanted: Wanted,
-    choices: list[tuple[int, int]],
-    *,
-    image: bool = False,
-    keep_overlap: bool = False,
-    keep_validation_side: bool = False,
+    sets: list[OpenSet], wanted: Wanted, choices: list[tuple[int, int]], *, image: bool = False
 ) -> list[_Chosen]:
     selections = [select(each.table, wanted, image=image, sizes=choices) for each in sets]
-    unchecked = 0
 
     def without(samples: Sequence[np.ndarray], reason: str) -> list[Selection]:
         return [selection.without(some, reason) for selection, some in zip(selections, samples, strict=True)]
 
-    if not keep_overlap:
-        held_out = [
-            each.held_out if keep_validation_side else np.union1d(each.held_out, each.validation_side) for each in sets
-        ]
-        selections = without(held_out, "are of held-out videos")
-        stale, unchecked = stale_latents(selections)
-        selections = without(stale, _STALE)
-        selections = without(second_copies(selections), "are also in another set or folder")
+    selections = without([np.union1d(each.held_out, each.validation_side) for each in sets], "are of held-out videos")
+    stale, unchecked = stale_latents(selections)
+    selections = without(stale, _STALE)
+    selections = without(second_copies(selections), "are also in another set or folder")
     firsts = itertools.accumulate((len(each.table) for each in sets), initial=0)
     return list(map(_Chosen, sets, selections, firsts, itertools.repeat(unchecked > 0)))
 

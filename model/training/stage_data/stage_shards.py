@@ -23,7 +23,7 @@ from model.training.stage_data.run_data import UPDATES, RunData
 
 log = logging.getLogger("clipmill.train")
 HELD_OUT = "data.held_out"
-"""The setting of a checkpoint that says which clips were left out. Earlier releases left out none, and have none."""
+"""The setting of a checkpoint that says which clips were left out."""
 VALIDATION_SIDE = "data.validation_side"
 """The same for `OpenSet.validation_side`. A stage that left out none of these has none."""
 _CLIPS = "clips.txt"

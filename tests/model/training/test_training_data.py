@@ -98,7 +98,7 @@ def test_a_video_that_a_later_stage_holds_out_is_trained_on_in_none(tmp_path):
     assert data.held_out.table.table["key"].to_pylist() == ["clip0001"]
 
 
-def test_a_checkpoint_of_an_earlier_release_keeps_its_overlapping_samples(tmp_path):
+def test_a_checkpoint_that_left_out_no_second_copies_leaves_them_out_from_now_on(tmp_path):
     first, second = (folder_of(tmp_path / name, of_video(0), of_video(1)) for name in "ab")
     config = small_run(tmp_path / "run", f"{first}, {second}", f"preset: image-to-video-320, name: s, {FEW}")
     model = starting_point(config, config.stages[0], None)
@@ -106,9 +106,8 @@ def test_a_checkpoint_of_an_earlier_release_keeps_its_overlapping_samples(tmp_pa
     (checkpoint := tmp_path / "run/01-s/checkpoints/step-00000001").mkdir(parents=True)
     (checkpoint / "manifest.json").write_text(json.dumps({"step": 1, "settings": {}, "ema_updates": 1, "files": {}}))
     data = checked_data(config, config.stages[0], model)
-    assert len(data.selection) == 4
-    assert "second copies" in data.warnings[0]
-    assert data.settings["data.held_out"] is None, "and so will its next checkpoints"
+    assert len(data.selection) == 2
+    assert not data.dataset.accurate_colors, "it keeps its darker frames"
 
 
 def test_a_run_resumes_without_removed_clips_but_not_after_any_other_loss(tmp_path, caplog):

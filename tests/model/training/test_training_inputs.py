@@ -102,7 +102,7 @@ def test_latents_of_an_earlier_release_stay_preferred_with_a_warning(tmp_path, m
     assert "may be stale" in data.warnings[0]
 
 
-def test_no_video_on_the_validation_side_is_trained_on_unless_an_earlier_release_began_so(tmp_path):
+def test_no_video_on_the_validation_side_is_trained_on_whatever_the_stage_began_with(tmp_path):
     draws = draws_of(pa.array([f"video{number}" for number in range(3)]))
     held_out, dropped_copy, trained = map(int, draws.argsort())
     every = folder_of(tmp_path / "D/shards/default", *map(of_video, range(3)))
@@ -118,11 +118,11 @@ def test_no_video_on_the_validation_side_is_trained_on_unless_an_earlier_release
 
     (checkpoint := tmp_path / "run/01-s/checkpoints/step-00000001").mkdir(parents=True)
     earlier = {key: value for key, value in data.settings.items() if key != "data.validation_side"}
-    for settings, samples in ((data.settings, 2), (earlier, 3)):
-        manifest = {"step": 1, "settings": settings, "ema_updates": 1, "files": {}}
-        (checkpoint / "manifest.json").write_text(json.dumps(manifest))
-        resumed = checked_data(config, config.stages[0], model)
-        assert (len(resumed.selection), resumed.settings, bool(resumed.warnings)) == (samples, settings, samples == 3)
+    (checkpoint / "manifest.json").write_text(
+        json.dumps({"step": 1, "settings": earlier, "ema_updates": 1, "files": {}})
+    )
+    resumed = checked_data(config, config.stages[0], model)
+    assert (len(resumed.selection), resumed.settings) == (2, data.settings)
 
 
 def test_a_run_file_is_utf_8_in_any_locale_and_a_pasted_space_is_named(tmp_path, monkeypatch, caplog):

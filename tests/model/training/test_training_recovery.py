@@ -147,7 +147,7 @@ def test_ctrl_c_saves_the_step_that_was_reached(output: Path, shards: Path, monk
 def test_a_second_run_keeps_off_until_the_first_is_gone(output: Path, shards: Path) -> None:
     """Its first act would be to throw away what the other is writing. A lock file that nobody holds is no lock."""
     config = _config(output, shards, steps=3)
-    written = output / "01-a" / "checkpoints" / "step-00000003.tmp"
+    written = output / "01-a" / "checkpoints" / "step-00000003"
     written.mkdir()
     (written / "__0_0.distcp").touch()
     with open(output / ".lock", "a") as other:
@@ -193,7 +193,7 @@ def test_half_a_checkpoint_is_never_taken_for_one(output: Path, shards: Path) ->
     shutil.rmtree(output / "01-a" / "model")
     newest = path_of(folder, 2)
     (newest / "manifest.json").unlink()  # killed while it was thrown away, or while it was copied elsewhere
-    shutil.copytree(newest, folder / "step-00000003.tmp")  # killed while it was written
+    shutil.copytree(newest, path_of(folder, 3))  # killed while it was written
     run(_config(output, shards))
     assert sorted(folder.iterdir()) == [path_of(folder, 1), newest]
     assert steps_in(folder) == [1, 2]
