@@ -8,8 +8,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset.extra_columns import conformed, merged_schema, with_free_names
+from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.footers import checked_chunks, open_parquet
+from curation.dataset.migrations import with_free_names
 from curation.dataset.schema import VERSION
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.byte_ranges import can_prefetch, prefetch

@@ -180,7 +180,7 @@ def leased(
         mine = _acquire(home, run, wait)
 
     def confirm() -> None:
-        """Raise Held unless the lease is this holder's. A predecessor of 0.9, or on Azure, can renew it late."""
+        """Raise Held unless the lease is this holder's. On Azure, a predecessor can renew it late."""
         found = _read(home)
         if found and found.get("id") not in (mine["id"], mine["replaces"]):
             raise Held(_said_of(found))

@@ -4,7 +4,7 @@ import graphlib
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from curation.dataset.extra_columns import ONCE_FREE
+from curation.dataset.migrations import ONCE_FREE
 from curation.dataset.schema import CLIPS
 from curation.rules.columns import BUILT_IN, DERIVED, RESERVED
 from curation.scoring.column import SCORED_ON, TYPES, all_fields

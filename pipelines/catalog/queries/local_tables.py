@@ -13,8 +13,8 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset.column_writer import write_batches
-from curation.dataset.extra_columns import with_free_names
 from curation.dataset.footers import read_footer
+from curation.dataset.migrations import with_free_names
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.rows.parts import ClipPart

@@ -207,35 +207,20 @@ class Edits:
         ]
 
     def commit(self, action: str, values: Callable[[], Values], undoes: int | None = None) -> Change | None:
-        """Append a change; None if it would change nothing. `values` is called again after another writer was first."""
+        """Append a change; None if it would change nothing. `values` is called once the journal is locked and read."""
         with transaction(self.dataset), self._lock:
-            while True:
-                self.refresh()
-                rows = [
-                    {"clip_id": clip_id, "field": field, "value": value, "before": before}
-                    for (field, clip_id), value in values().items()
-                    if value != (before := self.value(field, clip_id))
-                ]
-                if not rows:
-                    return None
-                number = self.last_number + 1
-                about = {"action": action, "time": datetime.now(UTC).isoformat(timespec="seconds"), "undoes": undoes}
-                table = pa.Table.from_pylist(rows, _ROWS.with_metadata({_ABOUT: json.dumps(about)}))
-                try:
-                    self._create(f"edits/{number:08d}.parquet", parquet_bytes(table))
-                except FileExistsError:
-                    continue
-                return next(each for each in reversed(self.refresh().changes) if each.number == number)
-
-    def _create(self, name: str, data: bytes) -> None:
-        """Raises FileExistsError if an earlier release, which does not take the lock, has written the file first."""
-        storage = self.dataset.storage
-        if not storage.is_local:
-            storage.create(name, data)
-        elif storage.exists(name):
-            raise FileExistsError(name)
-        else:
-            storage.write(name, data)
+            self.refresh()
+            rows = [
+                {"clip_id": clip_id, "field": field, "value": value, "before": before}
+                for (field, clip_id), value in values().items()
+                if value != (before := self.value(field, clip_id))
+            ]
+            if not rows:
+                return None
+            about = {"action": action, "time": datetime.now(UTC).isoformat(timespec="seconds"), "undoes": undoes}
+            table = pa.Table.from_pylist(rows, _ROWS.with_metadata({_ABOUT: json.dumps(about)}))
+            self.dataset.storage.write(f"edits/{self.last_number + 1:08d}.parquet", parquet_bytes(table))
+            return self.refresh().changes[-1]
 
     def inverse(self, number: int) -> Values:
         """What takes a change back. Values that were changed again since stay as they are."""

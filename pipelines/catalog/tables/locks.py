@@ -50,7 +50,7 @@ def tables_locked(storage: Storage) -> Iterator[None]:
             directory = os.open(storage.path(), os.O_RDONLY)
             held.callback(os.close, directory)
         try:
-            if storage.is_local:  # this lock is not shared between machines, but early releases take it too
+            if storage.is_local:  # this lock is not shared between machines, but needs no room on the disk
                 fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
             held.enter_context(owned(storage, TABLES_LOCK))
         except BlockingIOError:

@@ -28,6 +28,7 @@ from pipelines.catalog.words.formatting import some_of
 from pipelines.changes.merging._carried import Carried, digest, write_carried
 from pipelines.changes.merging._members import Member, reading
 from pipelines.changes.merging._sources import MergedSources
+from pipelines.changes.merging.migrations import migrate_choices
 from pipelines.choices.by_clip import Fields, videos_with_choices, with_prefix
 from pipelines.choices.clip_changes import changing, hold
 from pipelines.choices.footage.cuts import Layout
@@ -91,7 +92,7 @@ class PartChoices:
         former_ids = {old for old, new in self._renamed.items() if new in self._videos}
         if videos := self._videos | former_ids | videos_with_choices(merged):
             theirs = {video: VideoChoices(parts=[each.chosen for each in its]) for video, its in self._parts.items()}
-            hold(merged, videos, command=MERGE, prepare=lambda following: Carried(merged).migrate(following, theirs))
+            hold(merged, videos, command=MERGE, prepare=lambda following: migrate_choices(merged, following, theirs))
 
     def follow(self) -> Fields:
         """Give the new clips their choices. Returns the manual choices that have changed, by decision."""

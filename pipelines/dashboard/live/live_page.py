@@ -125,8 +125,7 @@ class LivePage:
             for name, took in zip(stages, spent, strict=True)
             if took
         ]
-        growing = any(len(name.rpartition("/")[2]) != len("part-00000.parquet") for name in self.data.files())
-        seen = _Seen(job, growing, ok, failed, scores.clips, scores.seconds, cost, lately)
+        seen = _Seen(job, ok, failed, scores.clips, scores.seconds, cost, lately)
         recent = job.usage if job and job.running else None
         return replace(seen, usage=recent or read_usage(self.data.dataset.storage), is_usage_recent=recent is not None)
 
@@ -136,7 +135,6 @@ class _Seen:
     """A dataset at one moment."""
 
     job: LiveJob | None
-    growing: bool  # files that a finished job would have merged
     ok: int
     failed: int
     clips: int
@@ -148,8 +146,8 @@ class _Seen:
 
     @property
     def running(self) -> bool:
-        """Whether a job is at work: it says so, or an older clipmill's says nothing while files grow."""
-        return self.job.running if self.job else self.growing
+        """Whether a job is at work."""
+        return self.job is not None and self.job.running
 
     @property
     def share(self) -> float | None:
@@ -160,7 +158,7 @@ class _Seen:
     def words(self) -> str:
         """A sentence where the job needs one."""
         if self.job is None:
-            return "" if self.growing else "No job is writing to this dataset."
+            return "No job is writing to this dataset."
         if self.job.ended is not None:
             return f"The job stopped: {self.job.ended}. {self.job.how_to_resume}"
         if not self.job.running:
@@ -178,7 +176,7 @@ class _Seen:
             ("of video in clips", formatting.clock(self.seconds)),
         ]
         if self.job is None:
-            state = ("a job is writing", "running") if self.growing else ("no job is writing", "finished")
+            state = "no job is writing", "finished"
             sources = "source" if self.ok == 1 else "sources"
             return [state, (f"{sources} read{failed}", formatting.count(self.ok)), *clips]
         job = self.job

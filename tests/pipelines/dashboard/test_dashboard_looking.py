@@ -101,14 +101,13 @@ def test_a_job_is_watched_as_it_writes(page: Page, server: str, root: Path) -> N
     live = root / "sources/part-live-000000.parquet"
     shutil.copy(root / "sources/part-00000.parquet", live)
     try:
-        expect(page.locator(".facts.four")).to_contain_text("running", timeout=WAIT_MS)
         told = {"stage": "curating", "sources": 40, "sources_done": 12, "failed": 2, "clips": 40, "waiting": 28}
         told |= {"next": [f"/films/{ATTACK}.mp4"], "video_s": 900.0, "elapsed_s": 300.0, "left_s": 700.0}
         told |= {"written": time.time(), "ended": None}
         (root / "progress.json").write_text(json.dumps(told))
         facts = page.locator(".facts.four")
         for text in ("curating", "11 min 40 s", "12 of 40", "28"):
-            expect(facts).to_contain_text(text)
+            expect(facts).to_contain_text(text, timeout=WAIT_MS)
         expect(page.get_by_role("progressbar", name="Sources done")).to_have_attribute("aria-valuenow", "30")
         expect(page.locator("ol.names")).to_contain_text(f"/films/{ATTACK}.mp4")
         (root / "progress.json").write_text(json.dumps(told | {"ended": "the disk is full"}))
