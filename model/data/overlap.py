@@ -122,27 +122,20 @@ def second_copies(sets: Sequence[Selection]) -> list[np.ndarray]:
     return [np.array(sorted(samples), np.int64) for samples in found]
 
 
-def stale_latents(sets: Sequence[Selection]) -> tuple[list[np.ndarray], int]:
-    """For each set, its latents whose clip is there too, but has changed since they were made.
-
-    Also returns the number of latents that cannot be compared with their clip, as an earlier release made them.
-    """
+def stale_latents(sets: Sequence[Selection]) -> list[np.ndarray]:
+    """For each set, its latents whose clip is there too, unless they record that they were made from it as it is."""
 
     def located(copy: _Copy) -> tuple[str, dict[str, Any]]:
         table = sets[copy.set_number].table
         return table.urls[table.shard_of(copy.sample)], table.row(copy.sample)
 
     found: list[list[int]] = [[] for _ in sets]
-    unknown = 0
     for copies in _copies(sets) if any(each.table.shards_of_latents() for each in sets) else ():
         clips = {clip_digest(*located(copy)) for copy in copies if copy.is_encoded_later}
         for latents in (copy for copy in copies if clips and not copy.is_encoded_later):
-            made_from = _json_of(*located(latents)).get(CLIP_DIGEST)
-            if made_from is None:
-                unknown += 1
-            elif made_from not in clips:
+            if _json_of(*located(latents)).get(CLIP_DIGEST) not in clips:
                 found[latents.set_number].append(latents.sample)
-    return [np.array(sorted(samples), np.int64) for samples in found], unknown
+    return [np.array(sorted(samples), np.int64) for samples in found]
 
 
 def clip_digest(url: str, row: dict[str, Any]) -> str:

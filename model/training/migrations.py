@@ -1,4 +1,4 @@
-"""What the checkpoints of earlier releases mean by the settings that they lack. They are never rewritten."""
+"""What the checkpoints and models of earlier releases mean. They are never rewritten."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -25,3 +25,8 @@ _UNLESS_RECORDED = {
 def migrated_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return a checkpoint's settings with those that came after it, at the values that it was trained with."""
     return _UNLESS_RECORDED | dict(settings)
+
+
+def has_usable_guidance(task: str, guider: str) -> bool:
+    """Up to 0.7, a model for interpolation stored rising guidance, though both of its ends are given."""
+    return (task, guider) != ("interpolation", "linear")

@@ -46,7 +46,7 @@ _CAPTIONS = tuple(f"caption_{kind}" for kind in CAPTIONS)
 Only = Literal["uncaptioned", "corrected", "old-fingerprints", "flawed-captions"] | None
 """Limits scoring to the clips without a caption, be it generated, given or typed; to the corrected ones; or to
 those that have a fingerprint and no signature. Only then do these get one, because it changes which copies are kept.
-`flawed-captions` limits it to the clips with a flawed caption from before 0.8, which only then is written again."""
+`flawed-captions` limits it to the clips with an unchecked, flawed caption, which only then is written again."""
 
 
 @dataclass

@@ -31,6 +31,7 @@ from model.tasks.interpolation_mask import MaskEmbedding
 from model.tasks.model_directory import _load_autoencoder, _load_text_encoder, load_image_encoder
 from model.tasks.random_model import _image_encoder, _text_encoder
 from model.tasks.video_model import VideoModel
+from model.training.migrations import has_usable_guidance
 from model.training.run_file.config import ModelConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.run_file.untrusted import check_model_files
@@ -295,8 +296,7 @@ def _own_sampling(start: VideoModel, task: str) -> dict[str, Any]:
     if own.random_weights:
         return {}
     names = ["steps", "sigma_min", "sigma_max", "augmentation"]
-    is_lopsided = (own.task, own.guider) == ("interpolation", "linear")  # as written up to 0.7
-    if own.task == task and not is_lopsided:
+    if own.task == task and has_usable_guidance(own.task, own.guider):
         names += ["guider", "min_guidance", "max_guidance"]
     usual = _usual_sampling(own.task, own.frames, start.unet.config)
     return {name: getattr(own, name) for name in names if getattr(own, name) != getattr(usual, name)}

@@ -45,7 +45,6 @@ class _Chosen(NamedTuple):
     source: OpenSet
     selection: Selection
     first: int
-    has_unchecked_latents: bool
 
 
 class _Shape(NamedTuple):
@@ -201,11 +200,10 @@ def _chosen(
         return [selection.without(some, reason) for selection, some in zip(selections, samples, strict=True)]
 
     selections = without([np.union1d(each.held_out, each.validation_side) for each in sets], "are of held-out videos")
-    stale, unchecked = stale_latents(selections)
-    selections = without(stale, _STALE)
+    selections = without(stale_latents(selections), _STALE)
     selections = without(second_copies(selections), "are also in another set or folder")
     firsts = itertools.accumulate((len(each.table) for each in sets), initial=0)
-    return list(map(_Chosen, sets, selections, firsts, itertools.repeat(unchecked > 0)))
+    return list(map(_Chosen, sets, selections, firsts))
 
 
 def _summary(chosen: list[_Chosen]) -> str:
@@ -263,8 +261,6 @@ def _latents_warning(chosen: list[_Chosen]) -> list[str]:
     if stale := sum(each.selection.dropped.get(_STALE, 0) for each in chosen):
         clips = plural(stale, "clip")
         return [f"the latents of {clips} are stale, so the changed clips are trained on instead; {way_out}"]
-    if any(each.has_unchecked_latents for each in chosen):
-        return [f"latents from before 0.7 are preferred to their clips, and may be stale; {way_out}"]
     return []
 
 

@@ -66,7 +66,7 @@ def flaw_rows(parts: Iterable[dict[str, int]]) -> list[dict[str, Any]]:
 
 
 def unrepaired(clips: pa.Table) -> dict[str, np.ndarray]:
-    """Return for each caption column which clips have a flawed caption from before 0.8.
+    """Return for each caption column which clips have a flawed caption that no repair has seen.
 
     Those without a flag are checked again, because the stored flags miss most refusals and all markup.
     """
@@ -102,7 +102,7 @@ def unrepaired_warning(clips: int, dataset: str, decision: str) -> list[str]:
         return []
     command = shlex.join(["clipmill", "score", dataset, "--decision", decision, "--only", "flawed-captions"])
     fact = (
-        f"{clips} {'clip has' if clips == 1 else 'clips have'} a flawed caption from before Clipmill 0.8, such as a "
+        f"{clips} {'clip has' if clips == 1 else 'clips have'} a flawed caption that was never checked, such as a "
         f"refusal, a loop or a preamble, which is exported unchanged (in a large dataset, the number is an estimate)"
     )
     return [Advised(fact, f"; caption them again with `{command}`", "recaption")]

@@ -146,9 +146,7 @@ def flawed_caption_lines(dataset: Dataset) -> list[str]:
     if "withheld" in outcomes:
         lines.append(f"  ask again for the withheld ones: clipmill score {shlex.quote(path)}")
     if "unrepaired" in outcomes:
-        lines.append(
-            f"  ask again for those from before 0.8: clipmill score {shlex.quote(path)} --only flawed-captions"
-        )
+        lines.append(f"  ask again for the unrepaired ones: clipmill score {shlex.quote(path)} --only flawed-captions")
     return lines
 
 

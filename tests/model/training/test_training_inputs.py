@@ -92,14 +92,14 @@ def test_a_corrected_clip_wins_over_its_latents_until_they_are_made_again(tmp_pa
     assert trained() == ({"clip0000": "latents", "clip0001": "latents"}, "")
 
 
-def test_latents_of_an_earlier_release_stay_preferred_with_a_warning(tmp_path, monkeypatch):
+def test_latents_that_do_not_record_their_clip_count_as_stale(tmp_path, monkeypatch):
     clips, latents = folder_of(tmp_path / "clips", of_video(0)), str(tmp_path / "latents")
     config = small_run(tmp_path / "run", f"{clips}, {latents}", "preset: image-to-video-320")
     monkeypatch.setattr(precompute_module, "CLIP_DIGEST", f"not_{CLIP_DIGEST}")
     precompute(config, None, latents)
     data = stage_data(config.data, config.stages[0], seed=0, size_multiple=8)
-    assert data.table.row(data.selection[0])["media"] == "latents"
-    assert "may be stale" in data.warnings[0]
+    assert data.table.row(data.selection[0])["media"] != "latents"
+    assert "are stale" in data.warnings[0]
 
 
 def test_no_video_on_the_validation_side_is_trained_on_whatever_the_stage_began_with(tmp_path):
