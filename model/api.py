@@ -74,6 +74,7 @@ def sample(
 
     Args:
         model: a model of SVD or Wan, a run, a stage, a saved step or a checkpoint.
+        prompt: it gets the trigger word that the LoRA or the model was trained with.
         image: the first frame. Wan takes a prompt beside it.
         lora: one, or several, such as those of two experts.
         output: a file to write it to as well.
@@ -90,12 +91,12 @@ def sample(
     refuse_single_file(Path(model))
     device = torch.device(device or default_device())
     given_loras = [lora] if isinstance(lora, str | Path) else lora or []
-    with trained_with_loras(Path(model)) as (folder, own_loras):
-        loras = [*own_loras, *((str(each), 1.0) for each in given_loras)]
+    with trained_with_loras(Path(model), [(str(each), 1.0) for each in given_loras]) as found:
+        folder, loras = found.model, found.loras
         if is_wan(folder):
             changes = {"steps": steps, "guidance": guidance, "shift": shift}
             sampler = WanSampler(folder, loras, device, dtype, offload, frames, size, changes)
-            video = sampler(prompt or "", None if image is None else Path(image), seed, negative_prompt)
+            video = sampler(found.prompt(prompt), None if image is None else Path(image), seed, negative_prompt)
             fps = usual_shape(folder, loras).fps
         else:
             if image is not None and (prompt, negative_prompt) != (None, None):
@@ -112,7 +113,7 @@ def sample(
                 video = ImageToVideo(svd)(read_image(image, (width, height)), **given)[0]
             else:
                 given |= {"width": width, "height": height, "negative_prompt": negative_prompt}
-                video = TextToVideo(svd)(str(prompt), **given)[0]
+                video = TextToVideo(svd)(found.prompt(prompt), **given)[0]
     if output is not None:
         write_video(video, output, fps=fps)
     return video

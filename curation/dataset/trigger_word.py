@@ -12,6 +12,13 @@ def with_trigger(text: str, trigger: str) -> str:
     return f"{trigger}, {text}" if trigger and text and not has_trigger(text, trigger) else text
 
 
+def model_text(text: str, *triggers: str) -> str:
+    """Return what a model with these trigger words reads for a caption or a prompt. They are all of an empty one."""
+    for trigger in triggers:
+        text = with_trigger(text or " ".join(trigger.split()), trigger)
+    return text
+
+
 def with_placeholder_filled(text: str, trigger: str) -> str:
     """Without a trigger word `[trigger]` stays, for a trainer that fills it in."""
     return text.replace(_PLACEHOLDER, trigger) if trigger else text

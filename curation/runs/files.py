@@ -25,6 +25,7 @@ def batches_file(step: int) -> str:
 # The LoRAs of a stage's saved steps. Each folder has the same files as the stage's own `lora/`.
 
 STEPS = "steps"
+_PROTECTED = ".protected"
 _FOLDER = re.compile(r"step-(\d+)")
 _LOADED_FIRST = ("pytorch_lora_weights.safetensors", "adapter_config.json", "model.safetensors")
 """A family writes one of these files last, so a folder without any of them is incomplete."""
@@ -42,6 +43,16 @@ def saved_steps(storage: Storage) -> list[int]:
         if not set(storage.names(f"{STEPS}/{match[0]}")).isdisjoint(_LOADED_FIRST):
             found.append(int(match[1]))
     return sorted(found)
+
+
+def protect_step(storage: Storage, step: int) -> None:
+    """Exempt a step from thinning out, because a result, a sample or another run stands on it. Raises OSError."""
+    storage.write(f"{_PROTECTED}/{step}", b"")
+
+
+def protected_steps(storage: Storage) -> set[int]:
+    """Return the steps that `protect_step` was called for. Raises OSError."""
+    return {int(name) for name in storage.names(_PROTECTED) if name.isdecimal()}
 
 
 # ----------------------------------------------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, NewerFormat, parse_record
 
 VIDEO_NAME = re.compile(r"step-(?P<step>\d+)-(?P<clip>[^/]*)-(?P<place>\d+)\.mp4")
-_ANY_FILE = re.compile(r"\.?step-\d+-(?P<clip>[^/]*)-\d+\.(mp4|json)(\.\w+)?")
+_ANY_FILE = re.compile(r"\.?step-\d+-(?P<clip>[^/]*)-\d+\.(mp4|json|png)(\.\w+)?")
 _NAMED_CHARACTERS = 24  # the end of a clip's key that is in a file's name
 
 
@@ -21,6 +21,7 @@ class Video(NamedTuple):
     clip: str
     prompt: str | None
     is_beside_clip: bool
+    seed: int | None = None
 
 
 def files_by_step(storage: Storage) -> dict[int, list[re.Match[str]]]:
@@ -41,7 +42,7 @@ def read_videos(storage: Storage, files: Sequence[re.Match[str]]) -> list[Video]
         with suppress(FileNotFoundError, DamagedRecord, NewerFormat):  # it is only shown
             about = parse_record(dict, storage.read(name), storage.url(name))
         clip = str(about.get("clip", match["clip"]))
-        found.append(Video(match[0], clip, about.get("prompt"), about.get("is_beside_clip", False)))
+        found.append(Video(match[0], clip, about.get("prompt"), about.get("is_beside_clip", False), about.get("seed")))
     return found
 
 
@@ -55,7 +56,7 @@ def files_showing(storage: Storage, clip_ids: Collection[str]) -> list[str]:
 def delete_files_showing(storage: Storage, clip_ids: Collection[str]) -> None:
     """Delete the `files_showing` these clips."""
     for name in files_showing(storage, clip_ids):
-        if name.endswith((".mp4", ".json")):
+        if name.endswith((".mp4", ".json", ".png")):
             storage.remove(name)
         else:
             storage.remove_tree(name)

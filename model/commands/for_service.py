@@ -195,15 +195,14 @@ def _fine_tune(
     dataset: str, export: str, hold: str, start: str, roots: list[str], clips: bool, **choices: Any
 ) -> dict[str, Any]:
     """Return `form_recipe`. Without `clips`, the dataset needs no shards."""
-    from model.commands._form_recipe import SetKeys, form_recipe
+    from model.commands._form_recipe import form_recipe
 
     policy = InputPolicy(tuple(roots))
     for weights in filter(None, (start, choices["lora"])):
         check_weight_files(weights, policy)
-    keys = SetKeys(*(choices.pop(key) for key in SetKeys._fields))
     versions = _written_versions(dataset, export, hold) if clips else None
     with _reading_under(policy):
-        made = form_recipe(dataset if clips else None, start, keys, decision=export, **choices)
+        made = form_recipe(dataset if clips else None, start, decision=export, **choices)
     if versions is not None:
         made["text"] = made["text"].replace(f"{dataset}/{versions.export}", f"{dataset}/{versions.folder(hold)}")
     return made

@@ -59,7 +59,7 @@ def sample() -> None:
 
 
 @sample.command("text-to-video", cls=TaskCommand)
-@task_option("--prompt", required=True, help="What the video shows.")
+@task_option("--prompt", required=True, help="What the video shows. A LoRA's trigger word is added.")
 @task_option("--temporal-prompt", help="What the temporal layers read instead, e.g. a camera motion.")
 @option.negative_prompt
 @option.frames
@@ -79,6 +79,7 @@ def text_to_video(
     """
     from model.tasks.text_to_video import TextToVideo
 
+    prompt = shared.with_trigger(prompt)
     if is_wan(shared.model):
         WanRun(shared, frames).write_prompt(prompt, shared.seed, negative_prompt)
         return
@@ -118,9 +119,8 @@ def image_to_video(
     from model.tasks.image_to_video import ImageToVideo
 
     if is_wan(shared.model):
-        WanRun(shared, given["frames"], "image-to-video").write_prompt(
-            prompt or "", shared.seed, negative_prompt, image
-        )
+        prompt = shared.with_trigger(prompt or "")
+        WanRun(shared, given["frames"], "image-to-video").write_prompt(prompt, shared.seed, negative_prompt, image)
         return
     if prompt is not None or negative_prompt is not None:
         raise click.UsageError(f"{shared.model} reads no text; --prompt and --negative-prompt are for Wan")
@@ -241,7 +241,7 @@ def many(
         raise click.UsageError("--augmentation applies only to image-conditioned models")
     folder = shared.output or Path("samples")
     rank, world_size = work_share()
-    mine = rows[rank::world_size]
+    mine = [replace(row, prompt=shared.with_trigger(row.prompt)) for row in rows[rank::world_size]]
     left, failed = [row for row in mine if not (folder / f"{row.name}.mp4").exists()], 0
     if left and is_wan(shared.model):
         prompts = [row.prompt for row in left]

@@ -50,6 +50,8 @@ class SharedOptions:
     contact_sheet: bool
     shift: float | None = None
     low_noise_guidance: float | None = None
+    with_trigger: Callable[[str], str] = str
+    """Not an option: it gives a prompt the trigger words of the model and its LoRAs."""
 
 
 class Size(click.ParamType):
@@ -314,7 +316,7 @@ _SHARED = [
 
 def shared(function: Callable[..., None]) -> Callable[..., None]:
     """Give a command the options that every task has, packed into its first argument."""
-    names = [field.name for field in fields(SharedOptions)]
+    names = [field.name for field in fields(SharedOptions) if field.name != "with_trigger"]
 
     def command(**values: Any) -> None:
         with _with_trained_model(SharedOptions(**{name: values.pop(name) for name in names})) as given:
@@ -331,16 +333,12 @@ def shared(function: Callable[..., None]) -> Callable[..., None]:
 def _with_trained_model(given: SharedOptions) -> Iterator[SharedOptions]:
     """Provide the options with a model and its LoRAs in place of a run or a checkpoint."""
     refuse_single_file(given.model)
-    folder = given.model.absolute()
-    if not any((each / "config.yaml").is_file() for each in (folder, *folder.parents[:3])):  # spares the imports
-        yield given
-        return
     from model.training.launch.failures import OWN_ERRORS
     from model.training.tools.trained_models import trained_with_loras
 
     with ExitStack() as stack:
         try:
-            model, loras = stack.enter_context(trained_with_loras(given.model))
+            found = stack.enter_context(trained_with_loras(given.model, given.lora))
         except OWN_ERRORS as error:
             raise click.ClickException(str(error)) from error
-        yield replace(given, model=model, lora=(*loras, *given.lora))
+        yield replace(given, model=found.model, lora=tuple(found.loras), with_trigger=found.prompt)

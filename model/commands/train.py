@@ -182,7 +182,7 @@ def template_command(presets: tuple[str, ...], tiny: bool) -> None:
 @click.option("--from", "start", metavar="MODEL", help="Fine-tune this model: a folder, a name on the hub, or a run.")
 @click.option("--all-weights", is_flag=True, help="With --from: train all weights, not a LoRA.")
 @click.option("--photos", metavar="FOLDER", multiple=True, help="With --from: also train on these captioned photos.")
-@click.option("--trigger-word", "--trigger", default="", metavar="WORD", help="With --from: goes before every caption.")
+@click.option("--trigger-word", "--trigger", metavar="WORD", help="With --from: goes before every caption and prompt.")
 @click.option("--trigger-alone", is_flag=True, help="With --trigger-word: it is the only caption.")
 @click.option(
     "--task", type=click.Choice(["text-to-video", "image-to-video"]), help="With --from: for a model that does both."
@@ -212,7 +212,7 @@ def recipe_command(
     start: str | None = None,
     all_weights: bool = False,
     photos: tuple[str, ...] = (),
-    trigger_word: str = "",
+    trigger_word: str | None = None,
     trigger_alone: bool = False,
     task: str | None = None,
     prompts: tuple[str, ...] = (),
@@ -225,6 +225,7 @@ def recipe_command(
     A decision without shards of its own is read from those of an earlier stage.
 
     With --from, it fine-tunes Wan or SVD on the decision --finetune (default: the job's), in one stage for each expert.
+    What is not given stays as the LoRA to start from was trained.
     DATASET may then be a folder of photos with .txt captions. The exit code is 1 if the stage has no samples yet.
 
     Frames and sizes are fitted to the clips. What was fitted, what each stage loses, and the commands that make any
@@ -247,8 +248,9 @@ def recipe_command(
         named = {stage: name for stage, name in (("I", images), ("II", videos), ("III", finetune)) if name}
         if start:
             made = fine_tune(
-                dataset, start, decision=finetune, all_weights=all_weights, photos=photos, trigger_word=trigger_word,
-                trigger_alone=trigger_alone, task=task, prompts=prompts, images=first_frames, lora=lora, expert=expert,
+                dataset, start, decision=finetune, all_weights=all_weights, photos=photos or None, task=task,
+                prompts=prompts or None, images=first_frames, lora=lora, expert=expert, trigger_word=trigger_word,
+                trigger_alone=trigger_alone or None,
             )  # fmt: skip
             made.notes.append(f"the run will be written to {parse_config(made.text).output}")
         else:

@@ -34,8 +34,8 @@ def sizes(height: int, width: int, multiple: int, *, by_aspect: bool) -> list[tu
         ValueError: the base size is not a multiple of what the network and autoencoder need.
     """
     if height % multiple or width % multiple:
-        near = f"{round(height / multiple) * multiple or multiple}x{round(width / multiple) * multiple or multiple}"
-        raise ValueError(f"size {height}x{width}: height and width must be multiples of {multiple}, such as {near}")
+        near = f"{round(width / multiple) * multiple or multiple}x{round(height / multiple) * multiple or multiple}"
+        raise ValueError(f"size {width}x{height}: width and height must be multiples of {multiple}, such as {near}")
     found = [(height, width)]
     if by_aspect:
         area = height * width

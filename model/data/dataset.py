@@ -17,7 +17,7 @@ from torch.utils.data import Dataset
 
 from curation.clips.mask import MASK, Mask, parse_mask
 from curation.dataset.shard_summary import CAPTION_COLUMNS
-from curation.dataset.trigger_word import with_trigger
+from curation.dataset.trigger_word import model_text
 from model.data.buckets import Bucket
 from model.data.decode import CannotRead, read_clip, read_image
 from model.data.latents import read_latents
@@ -173,7 +173,7 @@ class ClipDataset(Dataset[TrainingSample]):
             txt = member_of(url, row, "txt") if row["captions"] and row["txt_offset"] is not None else b""
             texts = [txt.decode("utf-8", errors="replace").strip() or (plain_caption(meta) if row["captions"] else "")]
             weights = np.ones(1)
-        texts = [with_trigger(text, self._trigger_word) or self._trigger_word for text in texts]
+        texts = [model_text(text, self._trigger_word) for text in texts]
         return texts, weights if weights.any() else np.ones(len(texts))
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import torch
 
+from curation.runs.model_record import read_record
 from model.training._output import Folder
 from model.training.checkpoints.manifest import steps_in
 from model.training.family import Family
@@ -30,8 +31,14 @@ def starting_lora(family: Family, stage: StageConfig, folder: Folder) -> Adapter
     at = f"stage {stage.name}: lora.start"
     try:
         adapters = family.read_lora(Path(stage.lora.start))
+        record = read_record(adapters.file)
     except ValueError as error:
         raise ConfigError(f"{at}: {error}") from error
+    if record and record.architecture and record.architecture != family.architecture:
+        raise ConfigError(
+            f"{at}: {adapters.file} does not fit this model, as it was trained on {record.base_model}, "
+            f"which is built like {record.architecture}"
+        )
     if problem := adapters.why_not_for(family.network):
         raise ConfigError(f"{at}: {problem}")
     if adapters.rank > stage.lora.rank:

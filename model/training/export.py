@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 import logging
+import os
+import re
 import tempfile
 from contextlib import nullcontext
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path, PurePath
 
@@ -13,7 +16,8 @@ import torch
 from safetensors import SafetensorError
 
 from curation.plural import plural
-from curation.runs.files import STEPS, saved_steps, step_folder
+from curation.runs.files import protect_step, protected_steps, saved_steps, step_folder
+from curation.runs.model_record import ModelRecord
 from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from curation.version import __version__
@@ -27,14 +31,17 @@ from model.training._groups import on_first_rank
 from model.training._output import Folder, file_sizes, remove_empty_folders, remove_files
 from model.training.checkpoints.checkpoint import publish, scratch_for
 from model.training.checkpoints.manifest import CheckpointProblem, Manifest, PassingCheckpointProblem, parse_manifest
-from model.training.checkpoints.results import LORA, MODEL, kind_of, record_result
-from model.training.run_file.config import data_of
+from model.training.checkpoints.results import MODEL, kind_of, record_result, trained_as
+from model.training.family import VALIDATION_SEED
+from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
 from model.training.step.ema import whole
 
 log = logging.getLogger("clipmill.train")
 _DATA = "training_data.json"
+_OWN_RESULT = re.compile(r"[^/]+/\d\d-[^/]+/(model|lora|steps/step-\d+)$")
+_NOT_RECORDED = ("name", "steps", "data", "compute", "lora")  # they have paths, or do not decide what a step learns
 
 
 def export_stage(trainer: StageTrainer, destination: Folder) -> Folder:
@@ -74,15 +81,25 @@ class SavedSteps:
             return
         self._written = trainer.step
         try:
+            is_resumed = trainer.step == trainer.resumed_step
+            if is_resumed and trainer.step in on_first_rank(self._steps, trainer.ranks.control):
+                return
             export_stage(trainer, trainer.folder / step_folder(trainer.step))
             on_first_rank(self._thin_out, trainer.ranks.control)
         except (CheckpointProblem, OSError) as error:  # a checkpoint of this step gives the same LoRA
             log.error("the LoRA of step %d was not kept: %s", trainer.step, error)
 
+    def _steps(self) -> list[int]:
+        return saved_steps(Storage(str(self._trainer.folder)))
+
     def _thin_out(self) -> None:
         """People often prefer an early step, so the one with the nearest neighbors goes, and not the oldest."""
         trainer = self._trainer
-        steps = [step for step in saved_steps(Storage(str(trainer.folder))) if step <= trainer.step]
+        kept = protected_steps(Storage(str(trainer.folder)))
+        if (result := trained_as(trainer.folder)) and result.step < trainer.step and result.step not in kept:
+            protect_step(Storage(str(trainer.folder)), result.step)  # the stage had ended there, and is trained further
+            kept.add(result.step)
+        steps = [step for step in self._steps() if step <= trainer.step and step not in kept]
         while len(steps) > trainer.config.saving.keep_loras:
             gaps = [after - before for before, after in zip([0, *steps], steps[1:], strict=False)]
             folder = trainer.folder / step_folder(steps.pop(gaps.index(min(gaps))))
@@ -117,6 +134,8 @@ def _manifest_of(trainer: StageTrainer) -> Manifest:
 
 def _save(trainer: StageTrainer, weights: dict[str, torch.Tensor], folder: Path) -> None:
     trainer.family.export(trainer.stage, weights, folder)
+    made = record_of_stage(trainer.config, trainer.stage, trainer.step, trainer.family.architecture)
+    made.write(folder, is_lora=trainer.stage.lora is not None)
     for path in folder.rglob("*.safetensors"):
         follow_umask(path)
     (folder / "README.md").write_text(model_card(trainer), encoding="utf-8")
@@ -128,7 +147,23 @@ def _save(trainer: StageTrainer, weights: dict[str, torch.Tensor], folder: Path)
 
 
 # ----------------------------------------------------------------------------------------------------------------------
-# The README.md of a stage's result. Results get published, so it has no paths.
+# The record and the README.md of a stage's result. Results get published, so they have no paths.
+
+
+def record_of_stage(config: TrainConfig, stage: StageConfig, step: int, architecture: str = "") -> ModelRecord:
+    """Return the record of a stage's weights at this step."""
+    base = _public_name(config.model.start)
+    for number, earlier in enumerate(config.stages, start=1):
+        if earlier.name == stage.name:
+            break
+        if earlier.lora is None:
+            base = f"{number:02d}-{earlier.name}/{MODEL}"
+    keys = {key: value for key, value in asdict(stage).items() if key not in _NOT_RECORDED}
+    named = {key: keys.pop(key) for key in ("task", "expert", "trigger_word", "frames", "height", "width")}
+    if stage.lora is not None:
+        keys["lora"] = asdict(stage.lora) | {"start": ""}
+    fps = sum(stage.fps) / 2
+    return ModelRecord(base, architecture, **named, fps=fps, step=step, validation_seed=VALIDATION_SEED, settings=keys)
 
 
 def model_card(trainer: StageTrainer) -> str:
@@ -144,14 +179,15 @@ def model_card(trainer: StageTrainer) -> str:
         "Started from": _start(trainer),
         "Dataset": ", ".join(_dataset_names(trainer)),
         "Shards": ", ".join(_data_names(trainer)),
-        "Photos": ", ".join(f"`{PurePath(without_secrets(url)).name}`" for url in photos),
+        "Photos": ", ".join(_code(PurePath(without_secrets(url)).name) for url in photos),
         "Clips and photos" if photos else "Clips": trainer.data.summary,
         "Samples": f"{plural(stage.frames, 'frame')} of {stage.width}x{stage.height}, at {rates} fps",
         "Expert": stage.expert and stage.expert.replace("_", " "),
-        "Trigger word": stage.trigger_word and f"`{stage.trigger_word}`",
+        "Trigger word": stage.trigger_word and _code(stage.trigger_word),
         "Training": f"{plural(trainer.step, 'step')} of {stage.global_batch}, learning rate {stage.learning_rate:g}",
     }
-    lines = ["---", f"tags: [{', '.join(tags)}]", "---", "", f"# {stage.name}", ""]
+    title = stage.name if re.fullmatch(r"[\w .-]+", stage.name) else _code(stage.name)
+    lines = ["---", f"tags: [{', '.join(tags)}]", "---", "", f"# {title}", ""]
     lines += [f"A {kind} for {tags[1]}, trained with Clipmill {__version__}.", ""]
     lines += [f"- **{name}:** {value}" for name, value in facts.items() if value]
     lines += ["", "The licenses of the starting model and of the clips may limit its use.", ""]
@@ -159,33 +195,35 @@ def model_card(trainer: StageTrainer) -> str:
     return "\n".join([*lines, "## Usage", "", folders, "", trainer.family.usage(stage).strip(), ""])
 
 
+def _code(text: str) -> str:
+    """Return a code span of Markdown, which no character of the text can end."""
+    text = " ".join(text.split())
+    fence = "`" * (1 + max(map(len, re.findall("`+", text)), default=0))
+    return f"`{text}`" if fence == "`" else f"{fence} {text} {fence}"
+
+
 def _start(trainer: StageTrainer) -> str:
-    start = PurePath(trainer.config.model.start)
-    parts = 3 if start.name == MODEL else 1  # a result of our own is known by its run and stage
-    name = "random weights" if str(start) == "random" else f"`{'/'.join(start.parts[-parts:])}`"
+    start = trainer.config.model.start
+    name = "random weights" if start == "random" else _code(_public_name(start))
     for earlier in trainer.config.stages:
         if earlier.name == trainer.stage.name:
             break
         if earlier.lora is None:
-            name += f", then the stage `{earlier.name}`"
+            name += f", then the stage {_code(earlier.name)}"
     if trainer.stage.lora is not None and trainer.stage.lora.start:
-        name += f", with the LoRA `{_lora_name(PurePath(trainer.stage.lora.start))}`"
+        name += f", with the LoRA {_code(_public_name(trainer.stage.lora.start))}"
     return name
 
 
-def _lora_name(path: PurePath) -> str:
-    """One of our own is known by its run and stage."""
-    parts = 1
-    if path.name == LORA:
-        parts = 3
-    elif path.parent.name == STEPS:
-        parts = 4
-    return "/".join(path.parts[-parts:])
+def _public_name(path: str) -> str:
+    """A result of our own is known by its run and stage, and anything else by its last part."""
+    own = _OWN_RESULT.search(path.rstrip("/"))
+    return own[0] if own else os.path.basename(os.path.abspath(path))
 
 
 def _dataset_names(trainer: StageTrainer) -> list[str]:
     datasets = {dataset_in_path(folder) for folder in set(map(folder_of, trainer.data.table.urls))}
-    return sorted(f"`{PurePath(without_secrets(dataset)).name}`" for dataset in datasets if dataset)
+    return sorted(_code(PurePath(without_secrets(dataset)).name) for dataset in datasets if dataset)
 
 
 def _data_names(trainer: StageTrainer) -> list[str]:
@@ -194,4 +232,4 @@ def _data_names(trainer: StageTrainer) -> list[str]:
     if not names:
         sets = data_of(trainer.config.data, trainer.stage).sets
         names = [PurePath(without_secrets(shards).partition("?")[0]).name for each in sets for shards in each.shards]
-    return [f"`{name}`" for name in dict.fromkeys(names)]
+    return [_code(name) for name in dict.fromkeys(names)]

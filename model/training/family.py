@@ -36,6 +36,7 @@ from model.training.step.sharding import Blocks
 
 _BUILT_IN = {"svd": "model.families.svd.family:Svd", "wan": "model.families.wan.family:Wan"}
 _WEIGHTS = "model.safetensors"
+VALIDATION_SEED = 7
 
 
 @dataclass(frozen=True)
@@ -89,6 +90,8 @@ class Family:
     """What validation videos are guided away from by default, for that encoder to know beforehand."""
     expert_sigmas: SigmaRange | None = None
     """The noise levels that this network is for, if not all. The held-out loss is measured within them."""
+    architecture: str = ""
+    """The published model that this one is built like. A LoRA of another is not trained further on it."""
 
     def __init__(self, network: nn.Module) -> None:
         self.network = network
@@ -230,6 +233,10 @@ class Family:
 
         All ranks must call the network equally often. Raises SamplingError.
         """
+        return None
+
+    def sample_options(self, stage: StageConfig, sample: TrainingSample, config: TrainConfig) -> list[str] | None:
+        """Return the family's own options with which `clipmill sample` makes that video, or None if it cannot."""
         return None
 
     def reconstruct(self, sample: TrainingSample, encoder: Any, chunk: int) -> Tensor | None:

@@ -99,7 +99,7 @@ class StageTrainer:
         flops_of = partial(self.family.batch_flops, trained_share=self.trained_share) if self.peak else None
         self.passes = Passes(self.encoder, self.family.losses, self.gradients, stage.global_batch, places, flops_of)
         self._places = np.concatenate(places)
-        self.step = 0
+        self.step = self.resumed_step = 0
         self._versions_now = on_first_rank(lambda: RunData(config.output).settings_of(config, stage), ranks.control)
         self.versions = self._versions_now  # those that the weights were last trained on
         self._lockstep = Lockstep(ranks, stop_asked, per_step=len(places), finish_within_s=FINISH_WITHIN_S)
@@ -230,15 +230,17 @@ class StageTrainer:
                 self._log.step(self.step, values, result)
             if result.stop:
                 return True
-            self._save_if_due(result, is_best=is_best)
+            self._save_if_due(result, is_wanted=is_best)
         return False
 
-    def _save_if_due(self, result: StepResult, *, is_best: bool) -> None:
+    def _save_if_due(self, result: StepResult, *, is_wanted: bool) -> None:
         if self.step < self.stage.steps:
-            is_regular = is_best or self.step % self.config.saving.every == 0
-            if is_regular:
-                self._on_saving()
+            is_regular = is_wanted or self.step % self.config.saving.every == 0
             self._schedule.after_step(is_regular=is_regular, is_due=result.is_save_due)
+            if is_regular:
+                if self.stage.lora is not None:  # a step that is offered must not be taken again after a fault
+                    self._schedule.finish()
+                self._on_saving()
 
     def _save_and_validate(
         self, validate: Callable[[int], dict[str, float]], values: dict[str, float], result: StepResult, *,
@@ -248,7 +250,7 @@ class StageTrainer:
         self._unlogged = {name: value for name, value in values.items() if math.isfinite(value)}
         if self._log is not None:
             self._log.clips(self.step, result)
-        self._save_if_due(result, is_best=is_best)
+        self._save_if_due(result, is_wanted=is_best or self.stage.lora is not None)  # the LoRA that the videos show
         self._schedule.finish()
         if self.step == self.stage.steps:
             self._save_now()
@@ -434,7 +436,7 @@ class StageTrainer:
         state = self.state(self.checkpoints.names(step))
         with torch.no_grad():
             self.checkpoints.load(step, {name: value.detach() for name, value in state.items()})
-        self.step = step
+        self.step = self.resumed_step = step
         if WEIGHTS in manifest.settings:  # the starting model may have been trained further since
             self._origin[WEIGHTS] = manifest.settings[WEIGHTS]
         self._kept_s = manifest.notes.get("kept_s", 0.0)

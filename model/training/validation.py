@@ -2,7 +2,8 @@
 
 A clip is taken at the size of its aspect-ratio bucket. Every rank samples its own clips with the same number of
 evaluations, so that a sharded network runs on all of them in step. Written as video, one file per clip: left the clip,
-right the sample. A JSON file of the same name has its prompt. The user's own prompts and images replace the clips.
+right the sample. A JSON file of the same name has its prompt, its seed, and the command that makes it again. The user's
+own prompts and images replace the clips.
 
 An error here costs no training: it is reported, and the stage resumes from the same step.
 """
@@ -13,6 +14,8 @@ import itertools
 import json
 import logging
 import math
+import os
+import shlex
 from collections.abc import Iterator
 from contextlib import nullcontext, suppress
 from dataclasses import replace
@@ -25,8 +28,8 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from curation.dataset.trigger_word import with_placeholder_filled
-from curation.runs.files import SAMPLES
+from curation.dataset.trigger_word import model_text
+from curation.runs.files import SAMPLES, step_folder
 from curation.runs.videos import delete_files_showing
 from curation.storage.storage import Storage
 from model.data._splits import held_out_folders
@@ -38,6 +41,8 @@ from model.data.selection import Selection, select
 from model.data.shards import DataError
 from model.data.table import SampleTable
 from model.training._output import log_folder
+from model.training.checkpoints.manifest import path_of
+from model.training.family import VALIDATION_SEED
 from model.training.launch.failures import ValidationFailed, describe, is_expected, is_from_another_rank
 from model.training.output_lock import Replaced, check_current
 from model.training.reports.held_out import source_of
@@ -45,7 +50,7 @@ from model.training.run_file.config import DataConfig, SavingConfig, StageConfig
 from model.training.stage import StageTrainer
 from model.training.stage_data.samples import StageData, wanted_of
 from model.training.step.sharding import evaluating
-from model.video_io import VideoFileError, read_image, to_bytes, write_video
+from model.video_io import VideoFileError, read_image, to_bytes, write_image, write_video
 
 log = logging.getLogger("clipmill.train")
 _FIRST_ORDINAL = 2**62  # those of training samples are far below
@@ -97,10 +102,10 @@ def read_to_sample(reader: ClipDataset, clips: Selection, count: int, rank: int,
 
 def own_prompts(saving: SavingConfig, stage: StageConfig) -> list[str]:
     """Return the user's prompts for a stage. For images without any, that is the trigger word."""
-    prompts = [with_placeholder_filled(prompt, stage.trigger_word) for prompt in saving.validation_prompts]
+    prompts = saving.validation_prompts
     if not prompts and _own_images(saving, stage):
-        return [" ".join(stage.trigger_word.split())]
-    return prompts
+        prompts = ("",)
+    return [model_text(prompt, stage.trigger_word) for prompt in prompts]
 
 
 def own_samples(saving: SavingConfig, stage: StageConfig, data: StageData) -> list[TrainingSample]:
@@ -205,9 +210,11 @@ class Validation:
         key = sample.key[-24:].replace("/", "-")  # a key may name folders of its shard
         name = f"step-{step:08d}-{key}-{_place(sample)}.mp4"
         prompt = sample.caption if trainer.family.reads_captions(stage) else None
-        about = {"clip": sample.key, "prompt": prompt, "is_beside_clip": truth is not None}
+        about = {"clip": sample.key, "prompt": prompt, "is_beside_clip": truth is not None, "seed": VALIDATION_SEED}
         check_current()
         try:
+            if command := self._command(step, sample, made, folder / name):
+                about["command"] = command
             (folder / name).with_suffix(".json").write_text(json.dumps(about) + "\n")
             write_video(picture, folder / name, fps=max(1.0, sample.fps))
         except (VideoFileError, OSError) as error:  # a full disk does not end the run through its samples
@@ -215,6 +222,32 @@ class Validation:
         if truth is None or len(truth) == 1 or stage.task == "text_to_video":
             return []
         return [[psnr(made, truth), psnr(truth[:1].expand_as(truth), truth)]]
+
+    def _command(self, step: int, sample: TrainingSample, made: Tensor, file: Path) -> str | None:
+        """Return the command that makes this video again, and write the first frame that it needs."""
+        trainer, stage, config = self.trainer, self.trainer.stage, self.trainer.config
+        of_family = trainer.family.sample_options(stage, sample, config)
+        if of_family is None or not isinstance(trainer.folder, Path):
+            return None
+        folder = trainer.folder.absolute()
+        options = ["--model", folder / step_folder(step) if stage.lora else path_of(folder / "checkpoints", step)]
+        if stage.expert:  # as --model, the step would bring the other expert's newest LoRA
+            options = ["--model", os.path.abspath(config.model.start), "--lora", folder / step_folder(step)]
+        if trainer.family.reads_captions(stage):
+            options += [f"--prompt={sample.caption}"]
+        if stage.task == "image_to_video":
+            pixels = sample.ends if sample.frames is None else sample.frames
+            assert pixels is not None
+            options += [
+                "--image",
+                write_image(signed(torch.from_numpy(pixels[:1])), file.with_suffix(".png")).absolute(),
+            ]
+        if stage.frames > 1:
+            options += ["--frames", len(made)]
+        options += ["--size", f"{made.shape[-1]}x{made.shape[-2]}", "--fps", max(1.0, sample.fps)]
+        options += ["--steps", config.saving.validation_steps, "--seed", VALIDATION_SEED]
+        options += ["--dtype", "bfloat16" if config.compute.precision == "bf16" else "float32"]
+        return shlex.join(["clipmill", "sample", stage.task.replace("_", "-"), *map(str, options), *of_family])
 
     def _report(self, step: int, sample: TrainingSample, error: Exception, folder: Path) -> str:
         """Log the error with its place, and leave it for the run's page."""

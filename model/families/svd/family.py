@@ -28,7 +28,7 @@ from model.diffusion.preconditioning import Denoiser
 from model.families.json_files import read_json
 from model.families.svd.cost import blocks_of, shape_of, step_flops
 from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder
-from model.families.svd.sampling import sample_like
+from model.families.svd.sampling import bucket_like, sample_like
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
 from model.families.svd.workload import Workload, adapted_layers, is_trained
 from model.families.wan.directory import is_wan
@@ -40,7 +40,7 @@ from model.tasks.description import FILE as DESCRIPTION
 from model.tasks.lora_files import CONFIG_FILE, LoraError, read_lora
 from model.tasks.model_directory import write_files
 from model.tasks.video_model import VideoModel
-from model.training.family import Family, FineTuning
+from model.training.family import VALIDATION_SEED, Family, FineTuning
 from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.run_file.presets import preset
@@ -154,8 +154,14 @@ class Svd(Family):
     def sample(self, stage: StageConfig, sample: TrainingSample, config: TrainConfig, device: torch.device) -> Tensor:
         model = self.model
         model.device = device
-        options = model.options(steps=config.saving.validation_steps, seed=7, decode_chunk=config.compute.encode_chunk)
-        return sample_like(model, stage, sample, options)
+        steps, chunk = config.saving.validation_steps, config.compute.encode_chunk
+        return sample_like(model, stage, sample, model.options(steps=steps, seed=VALIDATION_SEED, decode_chunk=chunk))
+
+    def sample_options(self, stage: StageConfig, sample: TrainingSample, config: TrainConfig) -> list[str] | None:
+        if stage.task not in ("text_to_video", "image_to_video") or stage.frames == 1:
+            return None
+        bucket = float(bucket_like(self.model, sample))
+        return [f"--motion-bucket={bucket}", f"--decode-chunk={config.compute.encode_chunk}"]
 
     def reconstruct(self, sample: TrainingSample, encoder: Encoder, chunk: int) -> Tensor:
         """Only `chunk` frames of a clip: at full size, each takes a CPU a minute."""

@@ -22,9 +22,7 @@ def sample_like(model: VideoModel, stage: StageConfig, sample: TrainingSample, o
 
     A stage of single images gets one image, twice, as a video file needs two frames.
     """
-    motion = model.description.motion
-    bucket = motion.bucket(sample.motion) if motion is not None and np.isfinite(sample.motion) else 127
-    common: dict[str, Any] = {"fps": sample.fps, "motion_bucket": bucket, "options": options}
+    common: dict[str, Any] = {"fps": sample.fps, "motion_bucket": bucket_like(model, sample), "options": options}
     first, last = _ends(sample)
     if stage.task == "text_to_video":
         height, width = first.shape[-2:]
@@ -36,6 +34,12 @@ def sample_like(model: VideoModel, stage: StageConfig, sample: TrainingSample, o
     if stage.task == "orbit":
         return Orbit(model)(first, elevation=sample.elevation_deg, frames=stage.frames, options=options)[0]
     return ImageToVideo(model)(first, frames=stage.frames, **common)[0]
+
+
+def bucket_like(model: VideoModel, sample: TrainingSample) -> Any:
+    """Return the motion bucket of a clip's validation video."""
+    motion = model.description.motion
+    return motion.bucket(sample.motion) if motion is not None and np.isfinite(sample.motion) else 127
 
 
 def _image_like(model: VideoModel, caption: str, size: tuple[int, int], options: SamplingOptions) -> Tensor:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from curation.runs.model_record import read_record
 from model.errors import ModelDirectoryError
 from model.families.json_files import read_json
 from model.families.wan.published import T2V_SMALL, TI2V, ClipShape, Published, built_like
@@ -71,10 +72,13 @@ def published_like(folder: Path) -> Published:
 
 
 def usual_shape(folder: Path, loras: Sequence[tuple[str, float]] = ()) -> ClipShape:
-    """Return the videos that a model makes by default: those of its first LoRA, if that says."""
-    if loras and (of_lora := ClipShape.load(Path(loras[0][0]))):
-        return of_lora
-    return ClipShape.load(folder) or published_like(folder).shape
+    """Return the videos that a model makes by default: those of its first LoRA that says."""
+    for path in [*(Path(lora) for lora, _ in loras), folder]:
+        if record := read_record(path):
+            return ClipShape(record.frames, record.height, record.width, record.fps)
+        if shape := ClipShape.load(path):
+            return shape
+    return published_like(folder).shape
 
 
 def size_multiple(autoencoder: dict[str, Any], transformer: dict[str, Any]) -> int:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import math
+import os
 import re
 import shlex
 from collections.abc import Sequence
@@ -23,7 +24,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from curation.dataset.trigger_word import with_trigger
+from curation.dataset.trigger_word import model_text
 from model.data.buckets import Bucket
 from model.data.order import Streams
 from model.data.sample import TrainingSample, signed
@@ -48,8 +49,8 @@ from model.families.wan.published import NEGATIVE_PROMPT, PUBLISHED, ClipShape
 from model.families.wan.single_file import refuse_single_file
 from model.tasks.lora_files import DIFFUSERS_FILE
 from model.training._output import local_copy
-from model.training.family import Family, FineTuning
-from model.training.run_file.config import EXPERTS, ComputeConfig, LoraConfig, StageConfig, TrainConfig
+from model.training.family import VALIDATION_SEED, Family, FineTuning
+from model.training.run_file.config import EXPERTS, ComputeConfig, LoraConfig, SavingConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.stage_data.caption_cache import most_texts
 from model.training.stage_data.samples import StageData
@@ -60,7 +61,6 @@ from model.training.step.sharding import Blocks
 from model.training.tools.trained_models import other_experts_lora
 
 _TIMESTEPS = 1000  # the transformer reads t times this
-_VALIDATION_SEED = 7
 _NOT_IN_FP8 = ("patch_embedding", "condition_embedder", "norm", "proj_out", "lora_")
 """diffusers' own exceptions for Wan, and the adapters."""
 
@@ -76,6 +76,7 @@ class Wan(Family):
         self._model, self.autoencoder, self.size_multiple = model, model.autoencoder, model.size_multiple
         self.cached_text_encoder, self._captions = model.prompts, 0
         self.expert_sigmas = model.experts.sigma_range if model.experts else None
+        self.architecture = model.published.architecture
         self.network.register_forward_pre_hook(_cast_inputs, with_kwargs=True)
 
     @classmethod
@@ -206,16 +207,19 @@ class Wan(Family):
         pixels = sample.frames if sample.frames is not None else sample.ends
         assert pixels is not None
         saving, shape = config.saving, ClipShape(stage.frames, pixels.shape[1], pixels.shape[2], sample.fps)
-        settings = published_like(Path(config.model.start)).sampler.overridden(
-            steps=saving.validation_steps, guidance=saving.validation_guidance, shift=saving.validation_shift,
-            low_noise_guidance=saving.validation_low_noise_guidance, negative_prompt=saving.validation_negative_prompt,
-        )  # fmt: skip
+        settings = self.model.published.sampler.overridden(steps=saving.validation_steps, **_sampler_keys(saving))
         image = signed(torch.from_numpy(pixels[:1])) if stage.task == "image_to_video" else None
         frames = self._with_both_experts(stage, config, device).sample(
             sample.caption, shape, image=image, device=device, text_dtype=dtype_of(config.compute.frozen_precision),
-            seed=_VALIDATION_SEED, **asdict(settings),
+            seed=VALIDATION_SEED, **asdict(settings),
         )  # fmt: skip
         return frames.expand(max(2, len(frames)), -1, -1, -1)  # a video file needs two
+
+    def sample_options(self, stage: StageConfig, sample: TrainingSample, config: TrainConfig) -> list[str]:
+        options = [f"--{key.replace('_', '-')}={value}" for key, value in _sampler_keys(config.saving).items()]
+        if lora := other_experts_lora(config, stage, or_start=True):
+            options.append(f"--lora={os.path.abspath(str(lora))}")
+        return options
 
     def _with_both_experts(self, stage: StageConfig, config: TrainConfig, device: torch.device) -> WanModel:
         """The other one is read for this video alone, stays on the host, and has the run's newest LoRA for it."""
@@ -246,6 +250,12 @@ class Wan(Family):
     @classmethod
     def loaded_first(cls, stage: StageConfig) -> str:
         return INDEX if stage.lora is None else DIFFUSERS_FILE
+
+
+def _sampler_keys(saving: SavingConfig) -> dict[str, Any]:
+    """Return the fields of `SamplerSettings` that the run file sets for its validation videos."""
+    names = ("guidance", "low_noise_guidance", "shift", "negative_prompt")
+    return {name: value for name in names if (value := getattr(saving, f"validation_{name}")) is not None}
 
 
 def _cast_inputs(network: Any, args: tuple[Any, ...], named: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
@@ -302,7 +312,7 @@ def usage(stage: StageConfig) -> str:
         for folder, into in _lora_folders(stage):
             options.append(f"--lora {folder}")
             python.append(f'pipeline.load_lora_weights("{folder}", weight_name="{DIFFUSERS_FILE}"{into})')
-    prompt = with_trigger("...", stage.trigger_word)
+    prompt = model_text("...", stage.trigger_word)
     pipeline, helpers, given = "WanPipeline", "export_to_video", json.dumps(prompt, ensure_ascii=False)
     if stage.task == "image_to_video":
         pipeline, helpers = "WanImageToVideoPipeline", "export_to_video, load_image"

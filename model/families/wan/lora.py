@@ -30,7 +30,10 @@ _WANS_NAMES = {
 LAYERS = rf"blocks\.(\d+)\.({'|'.join(map(re.escape, _WANS_NAMES))})"
 """The same as a regular expression, which captures the block and the layer."""
 _EXPERT = "expert"  # the key in a file's metadata
-_EXPERT_IN_NAME = re.compile(r"(high|low)[-_ ]?noise|(?<![a-z])(high|low)$")  # not as in `low_poly`
+_COMPOUNDS = "poly|res|resolution|def|fi|key|light|angle|quality|contrast|detail|speed|motion|heels?|fantasy|tech"
+_EXPERT_AS_WORD = rf"\b(high|low)\b(?! ({_COMPOUNDS})\b)"
+_EXPERT_IN_NAME = (r"(high|low) ?noise", r"(?<!high )(?<!low )(?<! and )\b(high|low)$", _EXPERT_AS_WORD)
+"""In a name whose words are set apart by spaces. The first of these that is found decides."""
 _OF_DIFFSYNTH = re.compile(r"(?:pipe\.dit\.)?(blocks\.\d+\.(\w+_attn\.\w+|ffn\.\d)\.lora_[AB])(\.default)?\.weight")
 
 
@@ -71,15 +74,25 @@ def expert_of(path: Path) -> Expert | None:
     file = _file_of(path)
     read_weights(file, prefix=_EXPERT)  # reads no tensor, but refuses a file that is damaged
     told = read_metadata(file).get(_EXPERT, "")
-    return expert_in_name(told) or expert_in_name(file.stem) or expert_in_name(file.absolute().parent.name)
+    is_named = file.name != DIFFUSERS_FILE  # else its folder's name is the LoRA's
+    of_folder = expert_in_name(file.absolute().parent.name, is_strict=is_named)
+    return expert_in_name(told) or expert_in_name(file.stem) or of_folder
 
 
-def expert_in_name(name: str) -> Expert | None:
-    """Return the expert if a name has `high_noise` or `low_noise` in it, or ends in `high` or `low`."""
-    words = {inside or last for inside, last in _EXPERT_IN_NAME.findall(name.lower())}
-    if len(words) != 1:
-        return None
-    return "high_noise" if "high" in words else "low_noise"
+def expert_in_name(name: str, *, is_strict: bool = False) -> Expert | None:
+    """Return the expert of a name such as `style_HIGH_fp16`, but not of `low_poly`.
+
+    Args:
+        is_strict: the word must come last, or before `noise`.
+    """
+    words = " ".join(re.findall(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|\d+", name)).lower()
+    for pattern in _EXPERT_IN_NAME[: 2 if is_strict else None]:
+        found = {match[1] for match in re.finditer(pattern, words)}
+        if len(found) > 1:
+            return None
+        if found:
+            return "high_noise" if "high" in found else "low_noise"
+    return None
 
 
 def read_adapters(path: Path) -> Adapters:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -28,9 +27,9 @@ from model.families.wan.directory import (
     size_multiple,
     why_not_frames,
 )
-from model.families.wan.lora import expert_of, merge_lora
+from model.families.wan.lora import merge_lora, read_adapters
 from model.families.wan.prompts import Prompts
-from model.families.wan.published import ClipShape, built_like
+from model.families.wan.published import ClipShape, Published, built_like
 from model.training.run_file.config import Expert, Task
 from model.video_io import to_bytes
 
@@ -127,9 +126,14 @@ class WanModel:
         return size_multiple(self.autoencoder.model.config, self.transformer.config)
 
     @property
+    def published(self) -> Published:
+        """Return the published model that it is built like."""
+        return built_like(self.transformer.config, is_ti2v=self.expand_timesteps, has_experts=self.experts is not None)
+
+    @property
     def tasks(self) -> tuple[Task, ...]:
         """Return what it can make a video from."""
-        return built_like(self.transformer.config, is_ti2v=self.expand_timesteps, has_experts=False).tasks
+        return self.published.tasks
 
     @property
     def has_condition_channels(self) -> bool:
@@ -154,13 +158,9 @@ class WanModel:
         if self.experts is None:
             _prepare(self.transformer, device, loras, offload=offload)
             return
-        for path, _ in loras:
-            if expert_of(Path(path)) is None:
-                advice = "to give it to one, put high_noise or low_noise into its file's name"
-                warnings.warn(f"{path} does not say which expert it is for, so both get it; {advice}", stacklevel=2)
 
         def meant_for(expert: Expert) -> list[tuple[str, float]]:
-            return [(path, scale) for path, scale in loras if expert_of(Path(path)) in (expert, None)]
+            return [(path, scale) for path, scale in loras if read_adapters(Path(path)).is_for(expert)]
 
         dtype = self.transformer.dtype
         _prepare(self.transformer, device, meant_for(self.experts.loaded), offload=offload)

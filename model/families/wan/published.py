@@ -97,6 +97,11 @@ class Published:
         """Return its name on the hub, in diffusers' layout."""
         return f"Wan-AI/{self.name}-Diffusers"
 
+    @property
+    def architecture(self) -> str:
+        """Return its name without the size, which the weights do not show."""
+        return self.name.removesuffix("-480P").removesuffix("-720P")
+
     def download(self) -> str:
         """Return the command that fetches it."""
         return f"hf download {self.repository} --local-dir {self.name}"

@@ -330,7 +330,7 @@ class SavingConfig:
     validation_steps: int = 25
     """Sampling steps of each."""
     validation_prompts: tuple[str, ...] = ()
-    """Your own prompts, in place of the clips' captions. [trigger] stands for the stage's trigger word."""
+    """Your own prompts, in place of the clips' captions. They get the stage's trigger word, as captions do."""
     validation_images: tuple[str, ...] = ()
     """Your own first frames, in place of the clips'. Give one prompt for all of them, or one for each."""
     validation_guidance: float | None = None

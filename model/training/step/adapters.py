@@ -33,6 +33,14 @@ class Adapters:
         """Return the largest rank of any layer."""
         return max(len(each.down) for each in self.layers.values())
 
+    def is_for(self, expert: Expert | None) -> bool:
+        """Return whether it goes to this expert, or to a model's only network. Raises ValueError if it cannot tell."""
+        if expert is not None and self.expert is None:
+            raise ValueError(
+                f"{self.file} does not say which expert it is for; put high_noise or low_noise into its name"
+            )
+        return expert in (None, self.expert)
+
     def why_not_for(self, network: nn.Module) -> str | None:
         """Return why the LoRA is not one of this network, if it is not."""
         modules = dict(network.named_modules())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import os
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
 from itertools import count
@@ -14,8 +14,8 @@ from typing import Any
 
 import numpy as np
 import yaml
+from pydantic import ValidationError
 
-from curation.dataset.trigger_word import has_trigger, with_placeholder_filled
 from curation.plural import agreeing, plural
 from curation.storage.storage import Storage
 from model.data._splits import held_out_folders
@@ -26,10 +26,9 @@ from model.data.shards import ShardError, find_shards
 from model.data.table import SampleTable
 from model.training.checkpoints.results import trained_as
 from model.training.family import Family, FineTuning, family_class
-from model.training.run_file.config import FAMILIES, DataConfig, Expert, StageConfig, Task
-from model.training.run_file.config_file import ConfigError, parse_config
+from model.training.run_file.config import AUTO, FAMILIES, DataConfig, Expert, StageConfig, Task, TrainConfig
+from model.training.run_file.config_file import _MOST_FRAME_BUCKETS, ConfigError, parse_config
 from model.training.run_file.data_sources import redirected_data
-from model.training.step.adapters import Adapters
 from model.training.tools.recipe import (
     _PARTS,
     Recipe,
@@ -41,7 +40,7 @@ from model.training.tools.recipe import (
     _fitted_frames,
     _missing,
 )
-from model.training.tools.trained_models import model_and_loras
+from model.training.tools.trained_models import loras_at, model_and_loras, record_of, run_of
 
 # These are starting points, which no run on published weights has tuned.
 _EPOCHS, _FEWEST_STEPS, _MOST_STEPS = 10, 500, 5000
@@ -64,32 +63,40 @@ _COMMENTS = {
     "lora": "without this key, all weights are trained",
 }
 """The keys of the stage that are written even with their default value."""
+_NAMED_IF_KEPT = ("task", "trigger_word", "width", "height", "frames", "learning_rate")
 
 
 def fine_tune(
-    dataset: str, start: str, *, decision: str | None = None, all_weights: bool = False, steps: int | None = None,
-    global_batch: int = 1, photos: Sequence[str] = (), trigger_word: str = "", trigger_alone: bool = False,
-    task: str | None = None, prompts: Sequence[str] = (), images: Sequence[str] = (), lora: str | Sequence[str] = (),
-    expert: str | None = None,
+    dataset: str, start: str, *, decision: str | None = None, all_weights: bool = False,
+    photos: Sequence[str] | None = None, task: str | None = None, prompts: Sequence[str] | None = None,
+    images: Sequence[str] = (), lora: Sequence[str] = (), expert: str | None = None, rank: int | None = None,
+    fp8: bool | None = None, **keys: Any,
 ) -> Recipe:  # fmt: skip
-    """Return the run file.
+    """Return the run file. What is None is as the LoRA to start from was trained, or else fitted to the clips.
 
     Args:
         dataset: the output of `clipmill curate`, or a folder of photos.
         start: a model's folder, its name on the hub, or a run of our own. A run's LoRAs are trained further.
         decision: default: the job's own.
         photos: folders to train on beside the clips.
-        trigger_word, trigger_alone: the stage's keys.
         task: for a model that has several. Default: its first, or image-to-video if there are `images`.
         prompts, images: for validation videos.
         lora: a LoRA to start from, or one for each expert.
         expert: train only this one, of a model that has two.
+        keys: of each stage, such as `steps` and `trigger_word`.
 
     Raises:
         ConfigError, ModelDirectoryError: no dataset, no such decision, or no model that can be trained.
         DataError: the export or the photos cannot be read.
     """
     made = Recipe()
+    loras = [each for path in lora for each in loras_at(path, with_other_expert=len(lora) == 1)]
+    if os.path.exists(start):
+        folder_of_model, own_loras = model_and_loras(Path(start))
+        start, loras = str(folder_of_model), loras or own_loras
+    family, usual = _recognized(start)
+    earlier = next((found[0] for each in loras if (found := run_of(Path(each)))), None)
+    decision, photos = _data_like(earlier, dataset, decision, photos)
     for folder in photos:
         if not _has_only_photos(folder):
             raise ConfigError(f"--photos {folder}: no folder with photos directly in it")
@@ -99,41 +106,51 @@ def fine_tune(
     else:
         name, to_export = _decision_and_missing(dataset, decision)
         exports = [f"{dataset.rstrip('/')}/shards/{name}"]
-    loras = [lora] if isinstance(lora, str) else list(lora)
-    if os.path.exists(start):
-        folder_of_model, own_loras = model_and_loras(Path(start))
-        start, loras = str(folder_of_model), loras or own_loras
-    family, usual = _recognized(start)
-    usual = replace(usual, saving=usual.saving | _own_validation(prompts, images, trigger_word, made.notes))
-    stage = _usual_stage(usual, start, all_weights=all_weights)
-    stage = replace(stage, task=_task(usual, start, task, has_images=bool(images)))
-    stages_of = lora_stages(family_class(family), usual, loras, expert, all_weights=all_weights)
-    stage = replace(stage, trigger_word=trigger_word, trigger_alone=trigger_alone, frame_buckets=(1,) if photos else ())
+
+    given = {key: value for key, value in keys.items() if value is not None}
+    if given.get("trigger_word") == "":
+        given["trigger_alone"] = False
+    if task or images:
+        given["task"] = _task(usual, start, task)
+    if expert is None and earlier and len(earlier.stages) == 1 and usual.experts:
+        expert = earlier.stages[0].expert
+    stages, chosen = [], []
+    for each, (path, its_rank) in _starts(family_class(family), usual, loras, expert, all_weights=all_weights).items():
+        chosen.append(_kept_keys(path or next(iter(loras), start), usual) | given)
+        stage = _usual_stage(usual, start, each, chosen[-1], all_weights=all_weights)
+        stages.append(_with_lora(replace(stage, frame_buckets=(1,) if photos else ()), path, its_rank, rank))
+    if loras and (kept := chosen[0].keys() - given.keys()):
+        named = [f"{key}: {getattr(stages[0], key)}" for key in _NAMED_IF_KEPT if key in kept and chosen[0][key]]
+        made.notes.append(f"the LoRA's settings are kept ({', '.join(named)})")
     if not os.path.exists(start):
         folder = start.rpartition("/")[2]
         if not os.path.exists(folder):
             made.missing.append(shlex.join(["hf", "download", start, *usual.download, "--local-dir", folder]))
         start = folder
 
-    model, shards = {"family": family, "start": start}, [*exports, *photos]
-    draft = _run_file(stages_of(stage), usual, model, shards)
-    parse_config(draft, f"--from {start}")  # refuses what this model cannot learn
+    shards = [*exports, *photos]
+    head = _head(usual, {"family": family, "start": start}, shards, earlier, keeps_length="steps" not in given)
+    head["saving"] = _with_own_validation(head["saving"], stages[0], prompts, images)
+    if fp8 is not None and fp8 != head["compute"].get("fp8_base", False):
+        head["compute"]["fp8_base"] = fp8
+    parse_config(_run_file(stages, usual, head), f"--from {start}")  # refuses what this model cannot learn
     of_model = {"motion": family_class(family).needs_motion, "resample": family_class(family).resamples}
     made.missing += to_export
     of_clips = f"; the clips are those of the decision {name}" if exports else ""
     made.notes.append(f"{start} is of the family {family}{of_clips}")
     if not to_export:
         table = SampleTable.open(redirected_data(DataConfig(shards=tuple(shards))).shards)
-        stage = _fitted_to(table, stage, usual, made.notes, **of_model)
-        if stage.uncaptioned == "train" and not trigger_word:
+        stages = [
+            _fitted_to(table, stage, usual, its_keys, made.notes, **of_model)
+            for stage, its_keys in zip(stages, chosen, strict=True)
+        ]
+        if stages[0].uncaptioned == "train" and not stages[0].trigger_word:
             made.notes.append("with `--trigger-word WORD`, that word is the caption of each sample that has none")
             if exports and _has_uncaptioned_clips(table):
                 made.missing.append(shlex.join(["clipmill", "score", dataset, "--set", "models.profile=small"]))
                 made.missing.append(shlex.join(["clipmill", "export", dataset, "--decision", name]))
                 made.notes.append("the profile small writes drafts of captions; docs/captions.md has better models")
-    steps = steps or max(1, stage.steps // global_batch)
-    stage = replace(stage, steps=steps, global_batch=global_batch, warmup_steps=min(stage.warmup_steps, steps // 10))
-    made.text = _run_file(stages_of(stage), usual, model, shards)
+    made.text = _run_file(stages, usual, head)
     if not to_export:
         _add_counts(made, usual.size_multiple, **of_model)
         if exports and not held_out_folders(exports):
@@ -141,9 +158,10 @@ def fine_tune(
     return made
 
 
-def _task(usual: FineTuning, start: str, asked: str | None, *, has_images: bool) -> Task:
+def _task(usual: FineTuning, start: str, asked: str | None) -> Task:
+    """Without one that is asked for, return that for the user's images."""
     if asked is None:
-        return "image_to_video" if has_images and "image_to_video" in usual.tasks else usual.tasks[0]
+        return "image_to_video" if "image_to_video" in usual.tasks else usual.tasks[0]
     for task in usual.tasks:
         if task == asked.replace("-", "_"):
             return task
@@ -151,18 +169,20 @@ def _task(usual: FineTuning, start: str, asked: str | None, *, has_images: bool)
     raise ConfigError(f"--task {asked}: {start} is a model for {tasks}; docs/reference/wan.md lists the others")
 
 
-def _own_validation(
-    prompts: Sequence[str], images: Sequence[str], trigger_word: str, notes: list[str]
-) -> dict[str, list[str]]:
-    """Return the keys of `saving` for the user's own prompts and images."""
+def _with_own_validation(
+    saving: dict[str, Any], stage: StageConfig, prompts: Sequence[str] | None, images: Sequence[str]
+) -> dict[str, Any]:
+    """Return the keys of `saving` with the user's prompts and images. Earlier images stay while they can be used."""
     for image in images:
         if not os.path.isfile(image):
             raise ConfigError(f"--image {image}: no such file")
-    filled = [with_placeholder_filled(prompt, trigger_word) for prompt in prompts]
-    if trigger_word and filled and not any(has_trigger(prompt, trigger_word) for prompt in filled):
-        notes.append(f"no validation prompt has the trigger word {trigger_word}, so their videos may not show the LoRA")
-    keys = {"validation_prompts": list(prompts), "validation_images": list(images)}
-    return {key: value for key, value in keys.items() if value}
+    earlier = saving.get("validation_images", ())
+    if not images and stage.task == "image_to_video" and all(map(os.path.isfile, earlier)):
+        images = earlier
+    if prompts is None:
+        prompts = saving.get("validation_prompts", ())
+    own = {"validation_prompts": list(prompts), "validation_images": list(images)}
+    return {key: value for key, value in (saving | own).items() if value != []}
 
 
 def _has_only_photos(folder: str) -> bool:
@@ -207,33 +227,51 @@ def _recognized(start: str) -> tuple[str, FineTuning]:
     )
 
 
-def _usual_stage(usual: FineTuning, start: str, *, all_weights: bool) -> StageConfig:
+def _usual_stage(
+    usual: FineTuning, start: str, expert: Expert | None, chosen: Mapping[str, Any], *, all_weights: bool
+) -> StageConfig:
+    """Return the stage with the keys that are chosen, before the others are fitted to the clips."""
     stage = replace(usual.stage, steps=_FEWEST_STEPS, global_batch=1)
     if all_weights:
         stage = replace(stage, name="all-weights", lora=None, learning_rate=usual.full_learning_rate)
-    if usual.experts:  # for the notes on fitting, which hold for the stages of both
-        stage = replace(stage, name="experts")
+    if expert:
+        stage = replace(stage, name=expert.replace("_", "-"), expert=expert)
     if usual.fps is not None:
         stage = replace(stage, fps=(usual.fps, usual.fps))
     if earlier := trained_as(Path(start).parent):  # a result of our own keeps its noise
         stage = replace(stage, p_mean=earlier.settings["p_mean"], p_std=earlier.settings["p_std"])
-    return replace(stage, warmup_steps=min(stage.warmup_steps, _FEWEST_STEPS // 10))
+    steps = min(_FEWEST_STEPS, chosen.get("steps", _FEWEST_STEPS))
+    stage = replace(stage, warmup_steps=min(stage.warmup_steps, steps // 10))
+    try:
+        stage = replace(stage, **chosen)
+        sizes(stage.height, stage.width, usual.size_multiple, by_aspect=False)
+    except ValidationError as error:
+        raise ConfigError(f"--lora: its record has an unusable {error.errors()[0]['loc'][0]}") from error
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
+    return stage
 
 
 def _fitted_to(
-    table: SampleTable, stage: StageConfig, usual: FineTuning, notes: list[str], **of_model: bool
-) -> StageConfig:
-    if stage.task in ("interpolation", "orbit"):
+    table: SampleTable, stage: StageConfig, usual: FineTuning, chosen: Mapping[str, Any], notes: list[str],
+    **of_model: bool,
+) -> StageConfig:  # fmt: skip
+    """Return the stage with the keys that are not `chosen` fitted to the clips."""
+    if stage.task not in ("interpolation", "orbit"):
+        said = [] if "frames" in chosen else notes
+        stage = with_lengths(stage, table, said, frame_step=usual.frame_step, resample=of_model["resample"])
+        if stage.frames != chosen.get("frames", stage.frames):  # the clips that are too short are still trained on
+            shorter = stage.lengths[-_MOST_FRAME_BUCKETS:]
+            stage = replace(stage, frames=chosen["frames"], frame_buckets=shorter)
+    elif "frames" not in chosen:
         stage = replace(stage, **_fitted_frames(stage, table, notes))
-    else:
-        stage = with_lengths(stage, table, notes, frame_step=usual.frame_step, resample=of_model["resample"])
     height, width = _most_common_shape(table, stage, usual.size_multiple)
-    if (height, width) != (stage.height, stage.width):
+    if (height, width) != (stage.height, stage.width) and "height" not in chosen:
         stage = replace(stage, height=height, width=width)
         notes.append(f"{stage.name}: an aspect ratio of {width / height:.2f}, the nearest to that of most clips")
-    changes = _fitted(stage, table, usual.size_multiple, notes, **of_model)
+    changes = _fitted(stage, table, usual.size_multiple, notes, "height" in chosen, **of_model)
     steps = min(max(round(_EPOCHS * len(table), -2), _FEWEST_STEPS), _MOST_STEPS)
-    return replace(stage, **changes, steps=steps)
+    return replace(stage, **changes, steps=chosen.get("steps", max(1, steps // stage.global_batch)))
 
 
 def _most_common_shape(table: SampleTable, stage: StageConfig, multiple: int) -> tuple[int, int]:
@@ -246,16 +284,32 @@ def _most_common_shape(table: SampleTable, stage: StageConfig, multiple: int) ->
     return choices[int(clips.argmax())]
 
 
-def _run_file(stages: list[StageConfig], usual: FineTuning, model: dict[str, str], shards: list[str]) -> str:
-    every = max(_FEWEST_BETWEEN_VALIDATIONS, stages[0].steps // _VALIDATIONS)
-    saving = {"every": every, "validate_every": every, "validation_clips": 1, "held_out_clips": _HELD_OUT_CLIPS}
-    head = {
-        "output": _unused("runs/lora" if stages[0].lora else f"runs/{stages[0].name}"),
+def _head(
+    usual: FineTuning, model: dict[str, str], shards: list[str], earlier: TrainConfig | None, *, keeps_length: bool
+) -> dict[str, Any]:
+    """Return the run file's sections but for its stages, with the choices of the run that is trained further."""
+    head: dict[str, Any] = {
         "data": {"shards": shards, "bad_sample": "replace"},
         "model": model,
         "compute": {"frozen_precision": "bf16"},
-        "saving": saving | usual.saving,
+        "saving": {"validation_clips": 1, "held_out_clips": _HELD_OUT_CLIPS} | usual.saving,
     }
+    if earlier is None:
+        return head
+    anew = {*AUTO["compute"], *(() if keeps_length else ("every", "validate_every"))}
+    for name in ("compute", "saving", "recovery"):
+        section = getattr(earlier, name)
+        for key, default in asdict(type(section)()).items():
+            value = getattr(section, key)
+            if key not in anew and (value != default or key in head.get(name, ())):
+                head.setdefault(name, {})[key] = value
+    return head | ({"seed": earlier.seed} if earlier.seed else {})
+
+
+def _run_file(stages: list[StageConfig], usual: FineTuning, head: dict[str, Any]) -> str:
+    every = max(_FEWEST_BETWEEN_VALIDATIONS, stages[0].steps // _VALIDATIONS)
+    head = {"output": _unused("runs/lora" if stages[0].lora else f"runs/{stages[0].name}")} | head
+    head["saving"] = {"every": every, "validate_every": every} | head["saving"]
     lines = [
         "# clipmill train validate THIS.yaml    checks it against the clips and the memory",
         "# clipmill train THIS.yaml             runs it, or resumes it",
@@ -293,49 +347,74 @@ def _block(values: dict[str, Any]) -> list[str]:
 
 
 # ----------------------------------------------------------------------------------------------------------------------
-# The stages of `train recipe --from`: one for each expert, each with the LoRA that it starts from.
+# What a run takes from the LoRAs that it starts from.
 
 
-def lora_stages(
+def _starts(
     family: type[Family], usual: FineTuning, loras: Sequence[str], expert: str | None, *, all_weights: bool
-) -> Callable[[StageConfig], list[StageConfig]]:
-    """Check the choices, and return what turns the fitted stage into the run's stages. Raises ConfigError."""
-    if all_weights and (loras or usual.experts):
-        why = f"{loras[0]} is a LoRA" if loras else "a model with two experts trains only as LoRAs"
-        raise ConfigError(f"--all-weights: {why}; leave this option out")
+) -> dict[Expert | None, tuple[str, int]]:
+    """Return for each stage its expert, and the path and rank of the LoRA that it starts from. Raises ConfigError."""
+    if all_weights and usual.experts:
+        raise ConfigError("--all-weights: a model with two experts trains only as LoRAs")
+    if all_weights and loras:
+        raise ConfigError(f"--all-weights: {loras[0]} is a LoRA; `clipmill sample convert` merges it into its model")
     experts: list[Expert | None] = [each for each in usual.experts if expert in (None, each, each.replace("_", "-"))]
     if expert is not None and not experts:
         raise ConfigError(f"--expert {expert}: this model has {' and '.join(usual.experts) or 'only one network'}")
-    read = {path: _read(family, path) for path in loras}
-    starts = {each: _start_of(each, read) for each in experts or [None]}
-
-    def stages_of(stage: StageConfig) -> list[StageConfig]:
-        stages = []
-        for each, start in starts.items():
-            own = stage if each is None else replace(stage, name=each.replace("_", "-"), expert=each)
-            if start and stage.lora is not None:
-                rank = read[start].rank
-                own = replace(own, lora=replace(stage.lora, rank=rank, alpha=float(rank), start=start))
-            stages.append(own)
-        return stages
-
-    return stages_of
-
-
-def _read(family: type[Family], path: str) -> Adapters:
+    starts = {}
     try:
-        return family.read_lora(Path(path))
+        read = {path: family.read_lora(Path(path)) for path in loras}
+        for each in experts or [None]:
+            # With one stage, the user has said which expert a LoRA is for that does not say so itself.
+            paths = [path for path, its in read.items() if (expert and not its.expert) or its.is_for(each)]
+            if len(paths) > 1:
+                raise ValueError(f"a stage starts from one LoRA, not from {' and '.join(paths)}")
+            starts[each] = (paths[0], read[paths[0]].rank) if paths else ("", 0)
     except ValueError as error:
         raise ConfigError(f"--lora: {error}") from error
+    return starts
 
 
-def _start_of(expert: Expert | None, loras: dict[str, Adapters]) -> str:
-    """A LoRA that does not say which expert it is for serves both."""
-    paths = [path for path, adapters in loras.items() if expert is None or adapters.expert in (expert, None)]
-    if len(paths) > 1:
-        way_out = "put high_noise or low_noise into their names" if expert else "give one"
-        raise ConfigError(f"--lora: a stage starts from one LoRA, not from {' and '.join(paths)}; {way_out}")
-    return paths[0] if paths else ""
+def _with_lora(stage: StageConfig, start: str, its_rank: int, asked_rank: int | None) -> StageConfig:
+    """Return the stage with its LoRA's start and rank, at the same scale."""
+    if stage.lora is None:
+        return stage
+    if start and asked_rank not in (None, its_rank):
+        raise ConfigError(f"rank: the LoRA to start from has the rank {its_rank}, which cannot change")
+    rank = its_rank or asked_rank or stage.lora.rank
+    alpha = stage.lora.alpha * rank / stage.lora.rank
+    return replace(stage, lora=replace(stage.lora, rank=rank, alpha=alpha, start=start))
+
+
+def _kept_keys(path: str, usual: FineTuning) -> dict[str, Any]:
+    """Return the keys of a stage that a LoRA was trained with. A whole model passes on its task and trigger word."""
+    try:
+        record = record_of(Path(path))
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
+    if record is None or record.task not in usual.tasks:  # the run's check says if the LoRA does not fit
+        return {}
+    keys: dict[str, Any] = {"task": record.task, "trigger_word": record.trigger_word}
+    if "lora" in record.settings:
+        known = asdict(usual.stage).keys() - {"name", "expert", "data", "compute"}
+        keys |= {key: value for key, value in record.settings.items() if key in known}
+        keys |= {"frames": record.frames, "height": record.height, "width": record.width}
+        if found := run_of(Path(path)):
+            keys["steps"] = found[1].steps
+    return keys
+
+
+def _data_like(
+    earlier: TrainConfig | None, dataset: str, decision: str | None, photos: Sequence[str] | None
+) -> tuple[str | None, Sequence[str]]:
+    """Return the decision and the photos: those that are given, or else those of an earlier run on this dataset."""
+    shards = earlier.data.shards if earlier else ()
+    own = [each for each in shards if os.path.abspath(dataset) in map(os.path.abspath, (each, f"{each}/../.."))]
+    if own and decision is None and not _has_only_photos(dataset):
+        decision = Path(own[0]).name
+    if own and photos is None:
+        photos = [each for each in shards if each not in own and _has_only_photos(each)]
+    return decision, photos or ()
 
 
 # ----------------------------------------------------------------------------------------------------------------------

@@ -259,7 +259,7 @@ def _fitted_frames(stage: StageConfig, table: SampleTable, notes: list[str]) -> 
 
 
 def _fitted(
-    stage: StageConfig, table: SampleTable, multiple: int, notes: list[str], **of_model: bool
+    stage: StageConfig, table: SampleTable, multiple: int, notes: list[str], keeps_size: bool = False, **of_model: bool
 ) -> dict[str, Any]:
     """What else must change in a stage for most clips to suit it. Each change is added to `notes`.
 
@@ -276,7 +276,7 @@ def _fitted(
     short_sides = np.minimum(shapes["width"], shapes["height"])
     median = np.quantile(short_sides, 0.5, weights=shapes["count"], method="inverted_cdf")
     short_side, long_side = sorted((stage.height, stage.width))
-    if median < short_side:
+    if median < short_side and not keeps_size:
         lowered = max(multiple, int(median) // multiple * multiple)
         in_proportion = max(multiple, round(lowered * long_side / short_side / multiple) * multiple)
         height, width = (lowered, in_proportion) if stage.height <= stage.width else (in_proportion, lowered)

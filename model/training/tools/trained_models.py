@@ -5,15 +5,17 @@ from __future__ import annotations
 import logging
 import os
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 import torch
 
+from curation.dataset.trigger_word import model_text
 from curation.runs.files import STEPS, saved_steps, step_folder
+from curation.runs.model_record import ModelRecord, loras_in, read_record
 from curation.storage.storage import Storage
 from model.training._checks import stage_folder
 from model.training._output import Folder, is_there
@@ -28,6 +30,7 @@ from model.training.checkpoints.manifest import (
 )
 from model.training.checkpoints.model_files import weight_settings
 from model.training.checkpoints.results import LORA, MODEL, UNFINISHED, kind_of, trained_as
+from model.training.export import record_of_stage
 from model.training.run_file.config import StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError, load_config
 from model.training.tools.on_demand import export_checkpoint
@@ -40,6 +43,18 @@ class Trained(NamedTuple):
 
     model: Path
     lora: Path | None = None
+
+
+class Sampled(NamedTuple):
+    """A model directory with its LoRAs at their scales, and the trigger words that they were trained with."""
+
+    model: Path
+    loras: list[tuple[str, float]]
+    trigger_words: list[str]
+
+    def prompt(self, text: str | None) -> str:
+        """Return a prompt as the model must get it."""
+        return model_text(text or "", *self.trigger_words)
 
 
 class _Place(NamedTuple):
@@ -60,7 +75,7 @@ def trained_model(path: Path) -> Iterator[Trained]:
     """
     place = _place(path)
     if place is None:
-        yield Trained(path)
+        yield Trained(_unless_lora(path))
         return
     config, number, step = place
     stage, folder = config.stages[number - 1], stage_folder(config, number)
@@ -72,7 +87,7 @@ def trained_model(path: Path) -> Iterator[Trained]:
     if trained is not None and not os.path.exists(config.model.start):  # the run began in another folder
         config = replace(config, model=replace(config.model, start=trained.settings["model.start"]))
     with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:
-        result = Path(str(folder / kind_of(stage)))
+        result = Path(str(folder / MODEL if stage.lora is None else _finished_lora(folder)))
         if step is not None and is_saved:
             result = Path(str(folder / step_folder(step)))
         elif step is not None:
@@ -81,13 +96,18 @@ def trained_model(path: Path) -> Iterator[Trained]:
 
 
 @contextmanager
-def trained_with_loras(path: Path) -> Iterator[tuple[Path, list[tuple[str, float]]]]:
-    """Provide `trained_model` with all LoRAs that sampling needs, at their scales: also the other expert's."""
+def trained_with_loras(path: Path, more: Sequence[tuple[str, float]] = ()) -> Iterator[Sampled]:
+    """Provide `trained_model` with all LoRAs that sampling needs: its own, the other expert's, and `more`."""
     with trained_model(path) as (model, lora):
-        loras: list[Folder | None] = [lora]
+        own: list[Folder | None] = [lora]
         if (place := _place(path)) is not None:
-            loras.append(other_experts_lora(place.config, place.config.stages[place.number - 1]))
-        yield model, [(str(each), 1.0) for each in loras if each is not None]
+            own.append(other_experts_lora(place.config, place.config.stages[place.number - 1]))
+        loras = [(str(each), 1.0) for each in own if each is not None]
+        loras += [(str(each), scale) for given, scale in more for each in loras_in(Path(given))]
+        records = [record for each, _ in loras if (record := record_of(Path(each)))]
+        if not records and (of_model := record_of(model)):
+            records = [of_model]
+        yield Sampled(model, loras, [record.trigger_word for record in records])
 
 
 def other_experts_lora(config: TrainConfig, stage: StageConfig, *, or_start: bool = False) -> Folder | None:
@@ -100,7 +120,7 @@ def other_experts_lora(config: TrainConfig, stage: StageConfig, *, or_start: boo
     for number, other in reversed(others):
         folder = stage_folder(config, number)
         if is_there(folder / LORA) and not is_there(folder / UNFINISHED):
-            return folder / LORA
+            return _finished_lora(folder)
         if steps := saved_steps(Storage(str(folder))):
             return folder / step_folder(steps[-1])
         if or_start and other.lora is not None and other.lora.start:
@@ -117,18 +137,31 @@ def model_and_loras(path: Path) -> tuple[Path, list[str]]:
     place = _place(path)
     if place is None or place.config.stages[place.number - 1].lora is None:
         return finished_model(path), []
-    folder = stage_folder(place.config, place.number)
+    loras = loras_at(str(path))
+    with trained_model(path) as (model, _):
+        return model, loras
+
+
+def loras_at(path: str, *, with_other_expert: bool = True) -> list[str]:
+    """Return the LoRAs that a file, a download or a folder of a run stands for. Raises ConfigError."""
+    place = _place(Path(path))
+    if place is None:
+        return list(map(str, loras_in(Path(path))))
+    stage, folder = place.config.stages[place.number - 1], stage_folder(place.config, place.number)
+    if stage.lora is None:
+        raise ConfigError(f"{path} has trained all weights, and is no LoRA")
     if place.step is not None and place.step not in saved_steps(Storage(str(folder))):
         raise ConfigError(f"{path} has no LoRA of step {place.step}; name a folder in {folder / STEPS}")
-    with trained_with_loras(path) as (model, loras):
-        return model, [lora for lora, _ in loras]
+    own = _finished_lora(folder) if place.step is None else folder / step_folder(place.step)
+    other = other_experts_lora(place.config, stage) if with_other_expert else None
+    return [str(each) for each in (own, other) if each]
 
 
 def finished_model(path: Path) -> Path:
     """Return the model directory that a path stands for, to start another run from. Raises ConfigError."""
     place = _place(path)
     if place is None:
-        return path
+        return _unless_lora(path)
     if place.config.stages[place.number - 1].lora is not None:
         raise ConfigError(f"{path} is a LoRA; name the model that it was trained on, and give the LoRA as `lora.start`")
     if place.step is not None:
@@ -142,6 +175,36 @@ def starting_model(config: TrainConfig, number: int) -> str:
         if config.stages[earlier - 1].lora is None:
             return str(stage_folder(config, earlier) / MODEL)
     return config.model.start
+
+
+def record_of(path: Path) -> ModelRecord | None:
+    """Return how a LoRA or a model was made: as it says itself, or else as its run says. Raises ValueError."""
+    if record := read_record(path):
+        return record
+    found = run_of(path)
+    return found and record_of_stage(*found, step=found[1].steps)
+
+
+def run_of(path: Path) -> tuple[TrainConfig, StageConfig] | None:
+    """Return the run and the stage in whose folder a LoRA or a model lies."""
+    with suppress(ConfigError):  # its weights may be usable all the same
+        if place := _place(path.parent if path.is_file() or path.name == MODEL else path):
+            return place.config, place.config.stages[place.number - 1]
+    return None
+
+
+def _finished_lora(stage: Folder) -> Folder:
+    """Return a stage's result as a saved step if it can: `lora/` is replaced when the stage is trained further."""
+    result = trained_as(stage)
+    return stage / (step_folder(result.step) if result and result.step in saved_steps(Storage(str(stage))) else LORA)
+
+
+def _unless_lora(path: Path) -> Path:
+    """Raises ConfigError for a LoRA outside of its run, which does not know where its model is."""
+    with suppress(ValueError):
+        if (record := read_record(loras_in(path)[0])) and "lora" in record.settings:
+            raise ConfigError(f"{path} is a LoRA of {record.base_model}; name that model, and give this with --lora")
+    return path
 
 
 def _place(path: Path) -> _Place | None:

@@ -73,10 +73,11 @@ class RunCheck(BaseModel):
 
 
 Task = Literal["text_to_video", "image_to_video"]
+Prompt = Annotated[str, Field(max_length=2000)]
 
 
 class RecipeIn(BaseModel):
-    """What to fit a run file to. What is null is the recipe's own choice."""
+    """What to fit a run file to. What is null is as `lora` was trained, or else the recipe's own choice."""
 
     model_config = ConfigDict(extra="forbid", strict=True)
 
@@ -87,13 +88,13 @@ class RecipeIn(BaseModel):
     start: str | None = Field(default=None, max_length=4096, description="The model's folder. All below needs it.")
     task: Task | None = None
     all_weights: bool = False
-    fp8: bool = Field(default=False, description="Sets `compute.fp8_base`.")
+    fp8: bool | None = Field(default=None, description="Sets `compute.fp8_base`.")
     steps: int | None = Field(default=None, ge=1, le=10**9)
     global_batch: int = Field(default=1, ge=1, le=10**6)
     clips: bool = True
     photos: bool = Field(default=False, description="Train on the job's uploaded photos, if the model can.")
-    trigger_word: str = Field(default="", max_length=200, description="If the model takes prompts.")
-    prompts: list[Annotated[str, Field(max_length=2000)]] = Field(default=[], max_length=20, description="To validate.")
+    trigger_word: str | None = Field(default=None, max_length=200, description="If the model takes prompts.")
+    prompts: list[Prompt] | None = Field(default=None, max_length=20, description="To validate.")
     lora: str | None = Field(default=None, max_length=4096, description="The file or folder of a LoRA to start from.")
     width: int | None = Field(default=None, ge=1, le=10**4)
     height: int | None = Field(default=None, ge=1, le=10**4)
@@ -107,6 +108,9 @@ class RecipeValues(BaseModel):
 
     task: str
     tasks: list[str]
+    trigger_word: str
+    prompts: list[str]
+    fp8: bool
     takes_text: bool
     takes_photos: bool
     takes_fp8: bool

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from PIL import Image
 
-from curation.dataset.trigger_word import with_trigger
+from curation.dataset.trigger_word import model_text
 from curation.runs.sample_files import SampleOrder
 from curation.storage.storage import Storage
 from pipelines.dashboard.run import kept_steps, read_status
@@ -78,7 +78,7 @@ def checked_order(
     if image is not None:
         _check_image(image)
     if stage.takes == "prompt" or stage.takes_both:
-        prompt = with_trigger(prompt or stage.trigger_word, stage.trigger_word)
+        prompt = model_text(prompt or "", stage.trigger_word)
     if not steps and not stage.is_done:
         steps = stage.steps[-1:]
     return SampleOrder(output, number, stage.name, max(steps or stage.steps), seed, prompt, sorted(set(steps)))

@@ -3,7 +3,6 @@
 import json
 import re
 import shutil
-import warnings
 from dataclasses import replace
 from pathlib import Path
 
@@ -215,13 +214,11 @@ def test_another_trainers_lora_goes_to_the_expert_that_its_name_says(tmp_path, s
         return clipmill.sample(folder, "a dog", lora=path, frames=5, size=(32, 32), steps=STEPS)
 
     save_file(load_file(lora / DIFFUSERS_FILE), tmp_path / "low_poly.safetensors")
-    with warnings.catch_warnings():
-        warnings.filterwarnings("error", ".*which expert")
-        for name in ("style_LOW", "wan22-lownoise-e10"):
-            named = shutil.copy(tmp_path / "low_poly.safetensors", tmp_path / f"{name}.safetensors")
-            assert torch.equal(sampled(named), sampled(lora))
-    with pytest.warns(UserWarning, match="does not say which expert it is for, so both get it"):
-        assert not torch.equal(sampled(tmp_path / "low_poly.safetensors"), sampled(lora))
+    for name in ("style_LOW", "wan22-lownoise-e10"):
+        named = shutil.copy(tmp_path / "low_poly.safetensors", tmp_path / f"{name}.safetensors")
+        assert torch.equal(sampled(named), sampled(lora))
+    with pytest.raises(ValueError, match=r"low_poly\.safetensors does not say which expert"):
+        sampled(tmp_path / "low_poly.safetensors")
 
 
 def test_the_command_samples_from_an_image_in_its_aspect_ratio_also_from_a_list(tmp_path, shards, wan_of):

@@ -70,8 +70,9 @@ def test_a_lora_of_wan_is_fitted_to_the_clips_and_sampled_from_its_run_and_its_c
     for folder in ("runs/lora", lora, "runs/lora/01-lora/checkpoints/step-00000002"):
         assert video("--model", folder) == trained
     assert video("--model", "runs/lora/01-lora/checkpoints/step-00000001") != trained
+    last_step = "runs/lora/01-lora/steps/step-00000002"
     further = parse_config(recipe("--from", "runs/lora").stdout)
-    assert (further.model.start, further.stages[0].lora.start) == ("base", str(tmp_path / lora))
+    assert (further.model.start, further.stages[0].lora.start) == ("base", str(tmp_path / last_step))
 
     shutil.rmtree("base")
     refused = ["text-to-video", "--prompt", "a dog", "--model", "runs/lora"]
@@ -119,7 +120,6 @@ def test_the_recipe_takes_a_task_an_expert_and_ones_own_prompts_and_images(wan_o
     config = parse_config(done.stdout)
     assert config.stages[0].task == "image_to_video"
     assert (config.saving.validation_prompts, config.saving.validation_images) == (("a cat: jumping",), ("photo.png",))
-    assert "no validation prompt has the trigger word" in done.stderr
     assert parse_config(recipe("--from", wan_of("2.2"), "--task", "image-to-video").stdout).stages == (
         replace(config.stages[0], trigger_word=""),
     )

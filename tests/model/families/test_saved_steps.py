@@ -103,8 +103,8 @@ def test_a_process_that_ends_while_validating_loses_no_step_and_no_line(tmp_path
 @pytest.mark.parametrize(
     ("task", "keys", "wanted"),
     [
-        ("text_to_video", "validation_prompts: ['a [trigger]', b]", [("prompt", "a zq"), ("prompt", "b")]),
-        ("image_to_video", "validation_prompts: [a, b]", [("clip0000", "a"), ("clip0001", "b")]),
+        ("text_to_video", "validation_prompts: ['a [trigger]', b]", [("prompt", "a zq"), ("prompt", "zq, b")]),
+        ("image_to_video", "validation_prompts: [a, b]", [("clip0000", "zq, a"), ("clip0001", "zq, b")]),
         ("image_to_video", "validation_images: [PHOTO, PHOTO]", [("prompt", "zq"), ("prompt", "zq")]),
     ],
 )

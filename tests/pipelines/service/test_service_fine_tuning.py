@@ -92,9 +92,9 @@ def test_every_field_of_the_form_reaches_a_run_that_can_be_queued(service: Servi
     fields = {"task": "image_to_video", "width": 64, "height": 32, "frames": 5, "rank": 4, "learning_rate": 1e-5}
     words = {"trigger_word": "ohwx", "prompts": ["a dog: 犬", "ohwx runs"]}
     made = form(service, "wan", photos=True, fp8=True, **fields, **words).json()
-    assert made["values"] == own | fields
+    assert made["values"] == own | fields | words | {"fp8": True}
     config = parse_config(made["run_file"])
-    assert config.saving.validation_prompts == ("ohwx, a dog: 犬", "ohwx runs")
+    assert config.saving.validation_prompts == ("a dog: 犬", "ohwx runs")
     assert (config.stages[0].trigger_word, config.stages[0].lora.alpha, config.compute.fp8_base) == ("ohwx", 4, True)
     planned = checked_stage(service, made["run_file"])
     assert planned["clips"] == 4
