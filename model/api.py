@@ -7,6 +7,7 @@ import logging
 import math
 import os
 from collections.abc import Generator, Mapping, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +23,7 @@ from model.families.wan.directory import is_wan, usual_shape
 from model.families.wan.sampler import WanSampler
 from model.families.wan.single_file import refuse_single_file
 from model.tasks import ImageToVideo, TextToVideo, VideoModel
-from model.tasks.camera_lora import LoraAdapters
+from model.tasks.camera_lora import merge_into
 from model.training.run import run as run_stages
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError, load_config, parse_config
@@ -65,7 +66,7 @@ def sample(
     guidance: float | None = None,
     seed: int = 23,
     device: str | torch.device | None = None,
-    dtype: torch.dtype = torch.float32,
+    dtype: torch.dtype | None = None,
     negative_prompt: str | None = None,
     shift: float | None = None,
     offload: bool = False,
@@ -79,8 +80,9 @@ def sample(
         lora: one, or several, such as those of two experts.
         output: a file to write it to as well.
         size: (width, height).
+        dtype: by default bfloat16 for Wan on a GPU that has it, and otherwise float32.
         shift: for Wan, of its time steps.
-        offload: keep what is idle of the model on the host.
+        offload: keep what is idle of the model on the host. Wan does so by itself with what does not fit.
 
     Raises:
         SamplingError: the model cannot make this video.
@@ -95,15 +97,15 @@ def sample(
         folder, loras = found.model, found.loras
         if is_wan(folder):
             changes = {"steps": steps, "guidance": guidance, "shift": shift}
-            sampler = WanSampler(folder, loras, device, dtype, offload, frames, size, changes)
-            video = sampler(found.prompt(prompt), None if image is None else Path(image), seed, negative_prompt)
+            with closing(WanSampler(folder, loras, device, dtype, offload, frames, size, changes)) as sampler:
+                video = sampler(found.prompt(prompt), None if image is None else Path(image), seed, negative_prompt)
             fps = usual_shape(folder, loras).fps
         else:
             if image is not None and (prompt, negative_prompt) != (None, None):
                 raise SamplingError("give either a prompt or an image; only Wan takes both")
             if shift is not None:
                 raise SamplingError(f"`shift` is for Wan, and {model} is not a Wan model")
-            svd = _svd_with_loras(folder, loras, device, dtype, offload)
+            svd = _svd_with_loras(folder, loras, device, dtype or torch.float32, offload)
             about, fps = svd.description, svd.description.fps
             width, height = size or (about.width, about.height)
             guider = about.default_guider(None, guidance)
@@ -173,10 +175,6 @@ def _svd_with_loras(
     folder: Path, loras: Sequence[tuple[str, float]], device: torch.device, dtype: torch.dtype, offload: bool
 ) -> VideoModel:
     model = VideoModel.load(folder, device=device, dtype=dtype, offload=offload)
-    adapters = LoraAdapters(model.unet)
-    for number, (path, scale) in enumerate(loras):
-        adapters.load(path, name=f"lora-{number}", scale=scale)
-    if loras:
-        adapters.merge()
+    merge_into(model.unet, loras)
     model.unet.prepare_for_sampling()
     return model

@@ -59,15 +59,24 @@ def read_image(path: str | Path, size: tuple[int, int] | None = None) -> Tensor:
     Raises:
         VideoFileError: missing, or no image.
     """
+    image = _upright_image(path)
+    if size is not None and image.size != size:
+        image = ImageOps.fit(image, size, method=Image.Resampling.LANCZOS)
+    return from_bytes(np.array(image)[None])
+
+
+def image_size(path: str | Path) -> tuple[int, int]:
+    """Return the width and height of `read_image`, which takes 30 bytes a pixel. Raises VideoFileError."""
+    return _upright_image(path).size
+
+
+def _upright_image(path: str | Path) -> Image.Image:
     try:
-        image = open_picture(path)
+        return open_picture(path)
     except FileNotFoundError as error:
         raise VideoFileError(f"{path}: no such file") from error
     except CannotRead as error:
         raise VideoFileError(f"{path}: {error}") from error
-    if size is not None and image.size != size:
-        image = ImageOps.fit(image, size, method=Image.Resampling.LANCZOS)
-    return from_bytes(np.array(image)[None])
 
 
 @dataclass(frozen=True)

@@ -9,6 +9,8 @@ from curation.stored_records import parse_record
 ORDER = "sample.json"
 IMAGE = "image"
 TRAINED, START = "trained.mp4", "start.mp4"
+PROGRESS = "progress.txt"
+"""It says what the worker does, and is written again for as long as a network computes."""
 NO_START = "no-start.txt"
 """It says why the starting model has made no video."""
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 import torch
@@ -28,11 +28,15 @@ from model.commands.sample_wan import WanRun
 from model.commands.work_share import work_share
 from model.families.wan.directory import is_wan, published_like
 from model.families.wan.lora import wan_lora_file
-from model.families.wan.single_file import convert_file, is_wan_file, refuse_single_file
+from model.families.wan.single_file import convert_file, is_wan_file, merge_loras, refuse_single_file
+from model.tasks.camera_lora import merge_into
 from model.tasks.description import FILE, TASKS, ModelDescription
 from model.tasks.lora_files import write_for_comfyui
 from model.tasks.video_model import VideoModel
 from model.video_io import VideoFileError, check_writable, film_frames, probe_film, read_image
+
+if TYPE_CHECKING:
+    from model.training.tools.trained_models import Sampled
 
 
 class _Group(click.Group):
@@ -183,7 +187,7 @@ def interpolation(
     if video is not None:
         film = probe_film(video, max_frames=max_frames)
         for first in film_frames(video, max_frames=1):
-            run.warn_of_crop(video, first)
+            run.warn_of_crop(video, (first.shape[-1], first.shape[-2]))
         clip, given = film_frames(video, size=run.size, max_frames=max_frames), film.frames
         run.fps = shared.fps or film.fps * times
         check_writable(run.output, (given - 1) * times + 1, run.size)
@@ -276,7 +280,7 @@ def many(
 def _can_be_read(image: Path) -> bool:
     """An image that cannot be read costs only its row."""
     try:
-        read_image(image)
+        read_image(image, (1, 1))
     except VideoFileError as error:
         click.secho(f"left out: {error}", fg="red", err=True)
         return False
@@ -311,28 +315,32 @@ def init(task: str, directory: Path, tiny: bool, autoencoder: str, frames: int |
 @sample.command("convert")
 @click.argument("source", type=option._ModelPath(path_type=Path))
 @click.argument("target", type=LocalPath(path_type=Path))
-@click.option("--dtype", type=click.Choice(list(DTYPES)), default="float32", show_default=True)
+@click.option("--dtype", type=click.Choice(list(DTYPES)), help="[float32; for a LoRA into Wan, as the model is stored]")
 @click.option("--allow-pickle", is_flag=True, help="Also read .ckpt and .bin weights, which can run code.")
 @click.option("--lora", is_flag=True, help="SOURCE is a LoRA: write it as ComfyUI reads it.")
-@click.option("--base", type=option._ModelPath(path_type=Path), help="For Wan's transformer as one file: its model.")
-def convert(source: Path, target: Path, dtype: str, allow_pickle: bool, lora: bool, base: Path | None = None) -> None:
+@click.option(
+    "--base", type=option._ModelPath(path_type=Path), help="The model of a LoRA, or of Wan's transformer as one file."
+)
+def convert(
+    source: Path, target: Path, dtype: str | None, allow_pickle: bool, lora: bool, base: Path | None = None
+) -> None:
     """Write a model in another layout: a directory, or a generative-models file where TARGET ends in .safetensors.
+
+    A run's LoRA, or one with --base, is merged into its model.
 
     \b
       clipmill sample convert svd_xt.safetensors svd-xt
       clipmill sample convert svd-xt svd_xt.safetensors
+      clipmill sample convert runs/lora merged
       clipmill sample convert --lora run/03-camera-horizontal/lora horizontal.safetensors
       clipmill sample convert wan_merge.safetensors mine --base Wan2.1-T2V-14B --dtype bfloat16
     """
-    if base is not None:
-        if not is_wan_file(source):
-            raise click.UsageError(f"--base is for Wan's transformer as one file, and {source} is not one")
+    asked, dtype = DTYPES.get(dtype or ""), dtype or "float32"
+    if base is not None and is_wan_file(source):
         convert_file(source, base, target, DTYPES[dtype])
         click.echo(f"{target}: written")
         return
     refuse_single_file(source)
-    if is_wan(source):
-        raise click.UsageError(f"{source} is a Wan model, and only SVD's are converted; diffusers reads it as it is")
     if lora and (file := wan_lora_file(source)):
         raise click.UsageError(f"{file} is a LoRA of Wan, and needs no conversion; copy it into ComfyUI's models/loras")
     if lora:
@@ -341,8 +349,29 @@ def convert(source: Path, target: Path, dtype: str, allow_pickle: bool, lora: bo
         write_for_comfyui(source, target, dtype=DTYPES[dtype])
         click.echo(f"{target}: written, for ComfyUI's folder models/loras")
         return
-    VideoModel.load(source, dtype=DTYPES[dtype], allow_pickle=allow_pickle).save(target)
-    click.echo(f"{target}: written")
+    with option.trained(base or source, [(str(source), 1.0)] if base else []) as found:
+        _write_merged(found, target, asked, allow_pickle=allow_pickle)
+    click.echo(f"{target}: written" + (f", with {plural(len(found.loras), 'LoRA')} merged" if found.loras else ""))
+
+
+def _write_merged(found: Sampled, target: Path, dtype: torch.dtype | None, *, allow_pickle: bool) -> None:
+    from model.training.tools.trained_models import record_of
+
+    if not is_wan(found.model):
+        model = VideoModel.load(found.model, dtype=dtype or torch.float32, allow_pickle=allow_pickle)
+        merge_into(model.unet, found.loras)
+        model.save(target)
+    elif found.loras and target.suffix != ".safetensors":
+        merge_loras(found.model, found.loras, target, dtype)
+    elif found.loras:
+        raise click.BadParameter(f"{target}: a merged Wan model is a folder", param_hint="TARGET")
+    else:
+        raise click.UsageError(
+            f"{found.model} is a Wan model, and only SVD's are converted; diffusers reads it as it is"
+        )
+    sources = [*(Path(path) for path, _ in found.loras), found.model]
+    if target.is_dir() and (record := next(filter(None, map(record_of, sources)), None)):
+        replace(record, expert=None, settings={}).write(target, is_lora=False)
 
 
 # ----------------------------------------------------------------------------------------------------------------------

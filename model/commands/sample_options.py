@@ -4,11 +4,11 @@
 """
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 import torch
@@ -18,6 +18,9 @@ from curation.fetch.path_option import LocalPath
 from model._device import UnusableGpu
 from model.families.wan.single_file import refuse_single_file
 from model.tasks.description import GUIDERS, how_to_download
+
+if TYPE_CHECKING:
+    from model.training.tools.trained_models import Sampled
 
 DTYPES = {"float32": torch.float32, "bfloat16": torch.bfloat16, "float16": torch.float16}
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
@@ -41,7 +44,7 @@ class SharedOptions:
     motion_score: float | None
     lora: tuple[tuple[str, float], ...]
     device: str | None
-    dtype: str
+    dtype: str | None
     allow_pickle: bool
     two_pass: bool
     decode_chunk: int
@@ -200,7 +203,7 @@ _SHARED = [
         "Model and result",
         *("-o", "--output"),
         type=LocalPath(path_type=Path),
-        help="A file .mp4 or .gif, or a folder for PNGs. [TASK.mp4]",
+        help="A file .mp4 or .gif, or a folder for PNGs. [TASK.mp4, or TASK-2.mp4 if that exists]",
     ),
     _option("Model and result", "--size", type=Size(), metavar="WxH", help="Pixels, like 1024x576. [the model's]"),
     _option("Model and result", "--fps", type=Finite(1, 1000), help="Frame rate, also a conditioning. [the model's]"),
@@ -289,9 +292,7 @@ _SHARED = [
         "Device and memory",
         "--dtype",
         type=click.Choice(list(DTYPES)),
-        default="float32",
-        show_default=True,
-        help="bfloat16: half the memory for weights.",
+        help="bfloat16: half the memory for weights. [for Wan on a GPU that has it; else float32]",
     ),
     _option(
         "Device and memory", "--two-pass", is_flag=True, help="Guidance in two passes: half the network's activations."
@@ -319,8 +320,9 @@ def shared(function: Callable[..., None]) -> Callable[..., None]:
     names = [field.name for field in fields(SharedOptions) if field.name != "with_trigger"]
 
     def command(**values: Any) -> None:
-        with _with_trained_model(SharedOptions(**{name: values.pop(name) for name in names})) as given:
-            function(given, **values)
+        given = SharedOptions(**{name: values.pop(name) for name in names})
+        with trained(given.model, given.lora) as found:
+            function(replace(given, model=found.model, lora=tuple(found.loras), with_trigger=found.prompt), **values)
 
     command.__name__, command.__doc__ = function.__name__, function.__doc__
     command.__click_params__ = getattr(function, "__click_params__", [])  # type: ignore[attr-defined]
@@ -330,15 +332,15 @@ def shared(function: Callable[..., None]) -> Callable[..., None]:
 
 
 @contextmanager
-def _with_trained_model(given: SharedOptions) -> Iterator[SharedOptions]:
-    """Provide the options with a model and its LoRAs in place of a run or a checkpoint."""
-    refuse_single_file(given.model)
+def trained(model: Path, loras: Sequence[tuple[str, float]]) -> Iterator["Sampled"]:
+    """Provide a model with its LoRAs in place of a run or a checkpoint."""
     from model.training.launch.failures import OWN_ERRORS
     from model.training.tools.trained_models import trained_with_loras
 
+    refuse_single_file(model)
     with ExitStack() as stack:
         try:
-            found = stack.enter_context(trained_with_loras(given.model, given.lora))
+            found = stack.enter_context(trained_with_loras(model, loras))
         except OWN_ERRORS as error:
             raise click.ClickException(str(error)) from error
-        yield replace(given, model=found.model, lora=tuple(found.loras), with_trigger=found.prompt)
+        yield found

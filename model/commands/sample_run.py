@@ -1,5 +1,6 @@
 """One run of `clipmill sample`: load the model, settle the options, sample with a progress bar, write the video."""
 
+import itertools
 import sys
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -19,11 +20,20 @@ from model.data.selection import MOSTLY_KEPT
 from model.errors import SamplingError
 from model.families.wan.directory import is_wan
 from model.network.activation_memory import sampling_at_least
-from model.tasks.camera_lora import LoraAdapters
+from model.tasks.camera_lora import merge_into
 from model.tasks.preview import StepSheet
 from model.tasks.sampling import Progress, SamplingOptions
 from model.tasks.video_model import VideoModel
-from model.video_io import GIF_FPS, check_writable, contact_sheet, format_of, read_image, write_image, write_video
+from model.video_io import (
+    GIF_FPS,
+    check_writable,
+    contact_sheet,
+    format_of,
+    image_size,
+    read_image,
+    write_image,
+    write_video,
+)
 
 RANDOM_WARNING = (
     "RANDOM WEIGHTS: this model was never trained. What it writes shows that everything runs, nothing else."
@@ -74,7 +84,10 @@ class Writer:
                 if sheet is not None:
                     sheet.add(step, steps, denoised)
 
-            path = write_video(pass_on(sample_frames(progress)), self.output, fps=self.fps)
+            frames = sample_frames(progress)
+            if shared.output is None and self.output.exists():  # another command has ended meanwhile
+                self.output = unused_name(self.output.stem.rstrip("-0123456789"))
+            path = write_video(pass_on(frames), self.output, fps=self.fps)
         click.echo(f"{path}: {plural(written, 'frame')} of {self.size[0]} x {self.size[1]} at {self.fps:g} fps")
         if sheet is not None:
             click.echo(f"{sheet.path}: the video after {', '.join(map(str, sheet.steps))} steps")
@@ -104,7 +117,7 @@ class Run(Writer):
         self, shared: SharedOptions, task: str, frames: int | None = None, *, inputs: Sequence[Path] = ()
     ) -> None:
         self.shared = shared
-        self.output = shared.output or Path(f"{task.replace('_', '-')}.mp4")
+        self.output = shared.output or unused_name(task.replace("_", "-"))
         format_of(self.output)
         refuse_to_replace(self.output, inputs)
         if is_wan(shared.model):
@@ -118,7 +131,7 @@ class Run(Writer):
         self.model = VideoModel.load(
             shared.model,
             device=device,
-            dtype=DTYPES[shared.dtype],
+            dtype=DTYPES[shared.dtype or "float32"],
             offload=shared.offload,
             allow_pickle=shared.allow_pickle,
         )
@@ -134,18 +147,18 @@ class Run(Writer):
         self.options = self._options()
         self.steps = self.options.steps
         self.arguments: dict[str, Any] = {"motion_bucket": self._motion_bucket(), "options": self.options}
-        self._merge_loras()
+        merge_into(self.model.unet, shared.lora)  # no adapter costs anything during the steps
         self.model.unet.prepare_for_sampling()
 
     def read_image(self, path: Path) -> Tensor:
         """An image at the run's size, (1, 3, H, W)."""
-        self.warn_of_crop(path, read_image(path))
+        self.warn_of_crop(path, image_size(path))
         return read_image(path, self.size)
 
-    def warn_of_crop(self, path: Path, image: Tensor) -> None:
-        """Warn if most of an image (..., H, W) does not fit the run's aspect ratio."""
+    def warn_of_crop(self, path: Path, size: tuple[int, int]) -> None:
+        """Warn if most of an image of this width and height does not fit the run's aspect ratio."""
         (width, height), multiple = self.size, self.model.size_multiple
-        ratio = image.shape[-1] / image.shape[-2] / (width / height)
+        ratio = size[0] / size[1] / (width / height)
         if (kept := min(ratio, 1 / ratio)) < MOSTLY_KEPT:
             sides = (width * ratio**0.5, height / ratio**0.5)
             fitting = "x".join(str(max(1, round(side / multiple)) * multiple) for side in sides)
@@ -190,13 +203,6 @@ class Run(Writer):
             )
         return float(motion.bucket(self.shared.motion_score))
 
-    def _merge_loras(self) -> None:
-        loras = LoraAdapters(self.model.unet)
-        for i, (directory, scale) in enumerate(self.shared.lora):
-            loras.load(directory, name=f"{i}-{Path(directory).name}", scale=scale)
-        if self.shared.lora:
-            loras.merge()  # no adapter costs anything during the steps
-
     def _options(self) -> SamplingOptions:
         shared, description = self.shared, self.model.description
         changes: dict[str, Any] = {
@@ -212,6 +218,12 @@ class Run(Writer):
         if shared.steps:
             changes["steps"] = shared.steps
         return self.model.options(**changes)
+
+
+def unused_name(task: str) -> Path:
+    """Return the default output, with a number if an earlier video has its name."""
+    names = (Path(f"{task}.mp4" if number == 1 else f"{task}-{number}.mp4") for number in itertools.count(1))
+    return next(name for name in names if not name.exists())
 
 
 def refuse_to_replace(output: Path, inputs: Sequence[Path]) -> None:

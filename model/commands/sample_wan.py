@@ -10,7 +10,7 @@ from torch import Tensor
 
 from model._device import default_device
 from model.commands.sample_options import DTYPES, SharedOptions
-from model.commands.sample_run import Writer, refuse_to_replace
+from model.commands.sample_run import Writer, refuse_to_replace, unused_name
 from model.families.wan.directory import usual_shape
 from model.families.wan.sampler import WanSampler
 from model.tasks.sampling import Progress
@@ -42,16 +42,16 @@ class WanRun(Writer):
             shared.model,
             shared.lora,
             device,
-            DTYPES[shared.dtype],
+            DTYPES.get(shared.dtype or ""),
             shared.offload,
             frames,
             shared.size,
             changes,
             prompts,
         )
-        self.shared, self.output = shared, shared.output or Path(f"{task}.mp4")
-        self.steps = self._sampler.settings.steps
-        self.fps = shared.fps or usual_shape(shared.model, shared.lora).fps
+        self.shared, self.output = shared, shared.output or unused_name(task)
+        usual = usual_shape(shared.model, shared.lora)
+        self.steps, self.fps = self._sampler.settings_for(usual).steps, shared.fps or usual.fps
         format_of(self.output)
 
     def write_prompt(

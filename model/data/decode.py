@@ -10,6 +10,7 @@ one is decoded.
 from __future__ import annotations
 
 import io
+import struct
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
@@ -18,7 +19,7 @@ from typing import IO, Any, NamedTuple
 
 import av
 import numpy as np
-from PIL import ExifTags, Image, ImageCms, ImageOps
+from PIL import ExifTags, Image, ImageCms
 
 from curation.clips.mask import Mask, draw_mask
 from curation.plural import plural
@@ -29,7 +30,16 @@ _NEAR_FRAMES = 4
 """So many frames after a keyframe, one is drawn an eighth as often as it. Chosen by `training_feed images`."""
 _EARLIER_BY_FRAMES = 0.05
 """From 24 to 16 fps, every other time lies midway between two frames. Rounding must not choose, or motion jitters."""
-_TURNED_ORIENTATIONS = (5, 6, 7, 8)  # of EXIF, by a quarter turn
+_TRANSPOSITIONS = {
+    2: Image.Transpose.FLIP_LEFT_RIGHT, 3: Image.Transpose.ROTATE_180, 4: Image.Transpose.FLIP_TOP_BOTTOM,
+    5: Image.Transpose.TRANSPOSE, 6: Image.Transpose.ROTATE_270, 7: Image.Transpose.TRANSVERSE,
+    8: Image.Transpose.ROTATE_90,
+}  # fmt: skip
+"""By EXIF's orientation. Pillow's `exif_transpose` writes all tags again, and fails for those of an unusual type."""
+_TURNED_ORIENTATIONS = (5, 6, 7, 8)  # by a quarter turn
+_OF_DAMAGED_IMAGES = (OSError, ValueError, SyntaxError, TypeError, struct.error)  # Pillow raises all of these
+_MOST_PIXELS = 120_000_000  # a phone's 108 megapixels are below, and take about 1.5 GB to read
+_MOST_ASPECT = 32  # of the long side to the short one; a panorama has up to 10
 _WITHOUT_PROBE = {
     "codec_whitelist": "none"
 }  # opening a file decodes its first keyframe, which is most of an image's cost
@@ -351,7 +361,9 @@ def open_picture(source: str | Path | IO[bytes]) -> Image.Image:
         FileNotFoundError
     """
     with _opened_image(source) as opened:
-        image = _eight_bits(ImageOps.exif_transpose(opened))
+        opened.load()
+        turn = _TRANSPOSITIONS.get(_orientation(opened))
+        image = _eight_bits(opened if turn is None else opened.transpose(turn))
         image = _in_srgb(image, opened.info.get("icc_profile"))
         if image.has_transparency_data:  # what lies below transparent pixels is arbitrary, often white or noise
             image = Image.alpha_composite(Image.new("RGBA", image.size, "black"), image.convert("RGBA"))
@@ -362,9 +374,15 @@ def upright_size(file: IO[bytes]) -> tuple[int, int]:
     """Return the width and height that `open_picture` would give, from the header alone. Raises CannotRead."""
     with _opened_image(file) as opened:
         width, height = opened.size
-        orientation = Image.Image.getexif(opened).get(ExifTags.Base.Orientation)  # a PNG's own method decodes it
-        is_turned = orientation in _TURNED_ORIENTATIONS and opened.format != "TIFF"  # Pillow has turned that size
-        return (height, width) if is_turned else (width, height)
+        return (height, width) if _orientation(opened) in _TURNED_ORIENTATIONS else (width, height)
+
+
+def _orientation(image: Image.Image) -> int:
+    """Like viewers, take an image with damaged EXIF as it is stored. Pillow has turned a TIFF by itself."""
+    with suppress(*_OF_DAMAGED_IMAGES):
+        if image.format != "TIFF":
+            return int(Image.Image.getexif(image).get(ExifTags.Base.Orientation, 1))  # a PNG's own method decodes it
+    return 1
 
 
 @contextmanager
@@ -372,12 +390,17 @@ def _opened_image(source: str | Path | IO[bytes]) -> Iterator[Image.Image]:
     """Open an image, and turn Pillow's errors in the block into CannotRead."""
     try:
         with Image.open(source) as opened:
+            width, height = opened.size
+            if width * height > _MOST_PIXELS:
+                raise CannotRead(f"too large ({width}x{height}); scale it down to {_MOST_PIXELS // 10**6} megapixels")
+            if max(width, height) > _MOST_ASPECT * min(width, height):
+                raise CannotRead(f"too thin ({width}x{height}); crop it to at most {_MOST_ASPECT} to 1")
             yield opened
     except FileNotFoundError:
         raise
     except Image.DecompressionBombError as error:
         raise CannotRead(f"too large ({error}); scale it down first") from error
-    except (OSError, ValueError, SyntaxError) as error:  # Pillow's readers of damaged files raise all of these
+    except _OF_DAMAGED_IMAGES as error:
         if _is_heic(source):
             raise CannotRead("a HEIC photo, which cannot be read; convert it to JPEG or PNG") from error
         why = "its format is unknown" if isinstance(error, Image.UnidentifiedImageError) else error

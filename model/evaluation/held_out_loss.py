@@ -111,7 +111,8 @@ def _loaded(trained: Trained, device: torch.device) -> tuple[Family, StageConfig
         if boundary_of(trained.model) is not None:
             raise EvaluationError(f"{trained.model} has two experts; each stage of its run logs its own held-out loss")
         wan, shape = WanModel.load(trained.model), usual_shape(trained.model, loras)
-        wan.prepare_for_sampling(device, loras)
+        wan.prepare_for_sampling(device)
+        wan.use_loras([(Wan.read_lora(Path(path)), scale) for path, scale in loras])
         return Wan(wan), stage(task=wan.tasks[0], frames=shape.frames, height=shape.height, width=shape.width)
     svd = VideoModel.load(trained.model, device=device)
     if trained.lora is not None:

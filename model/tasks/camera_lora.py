@@ -13,6 +13,7 @@ On the published network, all four projections of both attentions of the 16 temp
 
 import json
 import warnings
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -244,6 +245,15 @@ class LoraAdapters:
             listed = "; ".join(wrong[:10]) or "the file is empty"
             keys = f"{plural(len(wrong), 'key')} {agreeing(len(wrong), 'do')}"
             raise LoraError(f"{path}: {keys} not fit this network: {listed}")
+
+
+def merge_into(unet: nn.Module, loras: Sequence[tuple[str, float]]) -> None:
+    """Add LoRAs to the weights, each at its scale. Raises LoraError."""
+    adapters = LoraAdapters(unet)
+    for number, (path, scale) in enumerate(loras):
+        adapters.load(path, name=f"lora-{number}", scale=scale)
+    if loras:
+        adapters.merge()
 
 
 def _inject(unet: nn.Module, name: str, config: dict[str, Any]) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import importlib
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar
@@ -86,7 +86,7 @@ class Family:
     """What `train precompute` encodes with (model/data/latents.py). None: the family reads no precomputed latents."""
     cached_text_encoder: CachedTextEncoder | None = None
     """Given all of a stage's captions before it trains. None: the family encodes them in its steps, or reads none."""
-    negative_prompt: ClassVar[str] = ""
+    negative_prompt: str = ""
     """What validation videos are guided away from by default, for that encoder to know beforehand."""
     expert_sigmas: SigmaRange | None = None
     """The noise levels that this network is for, if not all. The held-out loss is measured within them."""
@@ -95,6 +95,7 @@ class Family:
 
     def __init__(self, network: nn.Module) -> None:
         self.network = network
+        self.note_progress: Callable[[], None] = lambda: None  # for long work that does not call `network`
 
     # ---- the network -------------------------------------------------------------------------------------------------
 
@@ -252,8 +253,7 @@ class Family:
         """How many tokens of a caption `split_caption` lets through; 0 if captions are not checked."""
         return 0
 
-    @staticmethod
-    def split_caption(caption: str, tokens: int) -> tuple[str, str]:
+    def split_caption(self, caption: str, tokens: int) -> tuple[str, str]:
         """Return the part of a caption that is read, and the part that is cut off."""
         return caption, ""
 

@@ -228,7 +228,7 @@ def _train_stage(
     dist.barrier(ranks.control)
     network = weakref.ref(trainer.family.network)
     del trainer, validation
-    if network() is not None:  # FSDP2's modules and their hooks refer to each other
+    if network() is not None or stage.expert:  # sharded or offloaded modules and their hooks refer to each other
         gc.collect()
     torch.cuda.empty_cache()  # does nothing without CUDA
     return has_result

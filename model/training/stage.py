@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable, Generator
-from contextlib import ExitStack, closing, nullcontext
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from dataclasses import asdict, replace
 from functools import partial
 from typing import Any, NoReturn
@@ -219,7 +219,8 @@ class StageTrainer:
             values, result = self._step(feed, buckets)
             is_best = False
             if held_out and self._is_held_out_due(is_stopping=result.stop):
-                values |= self._held_out_values(held_out)
+                with self._marking_passes("measuring the held-out loss"):
+                    values |= self._held_out_values(held_out)
                 loss = values.get("held_out_ema/loss", values["held_out/loss"])  # of the weights that are exported
                 self._measured = {"loss": loss, "clips": held_out.fingerprint} if math.isfinite(loss) else None
                 is_best, lowest = loss < lowest, min(lowest, loss)
@@ -254,12 +255,20 @@ class StageTrainer:
         self._schedule.finish()
         if self.step == self.stage.steps:
             self._save_now()
-        self._attempt.watch.mark("validating")
         try:
-            values |= validate(self.step)
+            with self._marking_passes("validating"):
+                values |= validate(self.step)
         finally:
             if self._log is not None:
                 self._log.values(self.step, values)
+
+    @contextmanager
+    def _marking_passes(self, activity: str) -> Iterator[None]:
+        """Count each pass of the network as progress: all of them together may take hours, and are no hang."""
+        mark = self.family.note_progress = partial(self._attempt.watch.mark, activity)
+        mark()
+        with self.family.network.register_forward_hook(lambda *_: mark()):
+            yield
 
     def _is_held_out_due(self, *, is_stopping: bool) -> bool:
         """A run that is to stop has time only for its checkpoint. The last step has no other chance."""

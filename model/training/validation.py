@@ -50,7 +50,7 @@ from model.training.run_file.config import DataConfig, SavingConfig, StageConfig
 from model.training.stage import StageTrainer
 from model.training.stage_data.samples import StageData, wanted_of
 from model.training.step.sharding import evaluating
-from model.video_io import VideoFileError, read_image, to_bytes, write_image, write_video
+from model.video_io import VideoFileError, image_size, read_image, to_bytes, write_image, write_video
 
 log = logging.getLogger("clipmill.train")
 _FIRST_ORDINAL = 2**62  # those of training samples are far below
@@ -113,7 +113,7 @@ def own_samples(saving: SavingConfig, stage: StageConfig, data: StageData) -> li
     prompts, sizes, frames = own_prompts(saving, stage), data.selection.sizes, []
     for path in _own_images(saving, stage):
         try:
-            height, width = read_image(path).shape[-2:]
+            width, height = image_size(path)
             height, width = sizes[nearest_size(np.array([width]), np.array([height]), sizes)[0]]
             frames.append(to_bytes(read_image(path, (width, height))))
         except VideoFileError as error:

@@ -180,8 +180,7 @@ class Svd(Family):
     def caption_tokens(self) -> int:
         return context_length_of(self.model.text_encoder)
 
-    @staticmethod
-    def split_caption(caption: str, tokens: int) -> tuple[str, str]:
+    def split_caption(self, caption: str, tokens: int) -> tuple[str, str]:
         return split_prompt(caption, tokens)
 
     def export(self, stage: StageConfig, weights: dict[str, Tensor], folder: Path) -> None:

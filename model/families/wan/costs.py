@@ -20,6 +20,7 @@ from model.families.wan.encode import latent_shape
 from model.families.wan.lora import LAYERS
 from model.families.wan.model import WanModel
 from model.families.wan.prompts import TOKENS
+from model.families.wan.published import ClipShape
 from model.network.activation_memory import count_activations
 from model.training.run_file.config import ComputeConfig, StageConfig
 from model.training.step.costs import MemoryEstimate, NetworkSizes, WeightCosts, stores_fp8
@@ -62,7 +63,7 @@ class WanCosts(WeightCosts):
         shape = (largest.frames, largest.height, largest.width)
         self._working_bytes = max(autoencoder.encoding_bytes(*shape), autoencoder.decoding_bytes(*shape))
         self._captions, self._token_width = captions, model.prompts.token_width
-        self._text_parameters = model.prompts.parameter_count
+        self._text_parameters, self._text_bytes = model.prompts.parameter_count, model.prompts.stored_bytes
         self._block_parameters = sum(p.numel() for p in model.transformer.blocks[0].parameters())
 
     @property
@@ -95,14 +96,27 @@ class WanCosts(WeightCosts):
         return replace(training, frozen=frozen + text)
 
     def host_bytes(self, compute: ComputeConfig, ranks: int) -> int:
-        """The other expert stays on the host while it helps to sample a validation video."""
+        """The other expert stays on the host from the first validation video on."""
         other = self.sizes.parameters * dtype_of(compute.precision).itemsize if self._has_other_expert else 0
         return max(super().host_bytes(compute, ranks), other + self.checkpoint_bytes // ranks)
+
+    @property
+    def result_bytes(self) -> int:
+        return super().result_bytes + self._encoder_bytes + self._text_bytes
 
     def cache_bytes(self, compute: ComputeConfig) -> int:
         if self._captions > compute.cached_captions:
             return 0
         return self._captions * _TOKENS_OF_A_CAPTION * self._token_width * dtype_of(compute.frozen_precision).itemsize
+
+
+def sampling_bytes(model: WanModel, shape: ClipShape, dtype: torch.dtype) -> int:
+    """Estimate a video's memory on the device, beside the weights. A block needs at most what training keeps."""
+    latents = latent_shape(model.autoencoder, Bucket(shape.frames, shape.height, shape.width))
+    precision = "fp32" if dtype == torch.float32 else "bf16"
+    one = _activations(network_json(model.transformer), latents, precision, True, model.expand_timesteps)
+    decoding = model.autoencoder.decoding_bytes(shape.frames, shape.height, shape.width)
+    return max(one.in_block + one.outside_blocks, decoding)
 
 
 def network_json(transformer: Any) -> str:

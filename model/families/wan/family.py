@@ -16,7 +16,6 @@ import os
 import re
 import shlex
 from collections.abc import Sequence
-from contextlib import ExitStack
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
@@ -45,7 +44,8 @@ from model.families.wan.directory import (
 from model.families.wan.encode import WanBatch, WanEncoder
 from model.families.wan.lora import LAYERS, add_lora, read_adapters, write_lora
 from model.families.wan.model import WanModel
-from model.families.wan.published import NEGATIVE_PROMPT, PUBLISHED, ClipShape
+from model.families.wan.prompts import TOKENS
+from model.families.wan.published import PUBLISHED, ClipShape
 from model.families.wan.single_file import refuse_single_file
 from model.tasks.lora_files import DIFFUSERS_FILE
 from model.training._output import local_copy
@@ -69,14 +69,13 @@ class Wan(Family):
     """Wan's transformer with its frozen networks."""
 
     resamples = True
-    negative_prompt = NEGATIVE_PROMPT
 
     def __init__(self, model: WanModel) -> None:
         super().__init__(model.transformer.train())
         self._model, self.autoencoder, self.size_multiple = model, model.autoencoder, model.size_multiple
         self.cached_text_encoder, self._captions = model.prompts, 0
         self.expert_sigmas = model.experts.sigma_range if model.experts else None
-        self.architecture = model.published.architecture
+        self.architecture, self.negative_prompt = model.published.architecture, model.published.sampler.negative_prompt
         self.network.register_forward_pre_hook(_cast_inputs, with_kwargs=True)
 
     @classmethod
@@ -207,11 +206,14 @@ class Wan(Family):
         pixels = sample.frames if sample.frames is not None else sample.ends
         assert pixels is not None
         saving, shape = config.saving, ClipShape(stage.frames, pixels.shape[1], pixels.shape[2], sample.fps)
-        settings = self.model.published.sampler.overridden(steps=saving.validation_steps, **_sampler_keys(saving))
+        settings = self.model.published.sampler_for(shape).overridden(
+            steps=saving.validation_steps, **_sampler_keys(saving)
+        )
         image = signed(torch.from_numpy(pixels[:1])) if stage.task == "image_to_video" else None
-        frames = self._with_both_experts(stage, config, device).sample(
+        self._load_other_expert(stage, config, device)
+        frames = self.model.sample(
             sample.caption, shape, image=image, device=device, text_dtype=dtype_of(config.compute.frozen_precision),
-            seed=VALIDATION_SEED, **asdict(settings),
+            seed=VALIDATION_SEED, on_step=lambda step, latents: self.note_progress(), **asdict(settings),
         )  # fmt: skip
         return frames.expand(max(2, len(frames)), -1, -1, -1)  # a video file needs two
 
@@ -221,21 +223,30 @@ class Wan(Family):
             options.append(f"--lora={os.path.abspath(str(lora))}")
         return options
 
-    def _with_both_experts(self, stage: StageConfig, config: TrainConfig, device: torch.device) -> WanModel:
-        """The other one is read for this video alone, stays on the host, and has the run's newest LoRA for it."""
-        if self.model.experts is None:
-            return self.model
-        with ExitStack() as stack:
-            loras = []
-            if (lora := other_experts_lora(config, stage, or_start=True)) is not None:
-                loras.append((str(stack.enter_context(local_copy(lora))), 1.0))
-            return self.model.with_other_expert(device, dtype_of(config.compute.precision), loras, offload=True)
+    def _load_other_expert(self, stage: StageConfig, config: TrainConfig, device: torch.device) -> None:
+        """It is read once for the stage, stays on the host, and has the run's newest LoRA for it."""
+        experts = self.model.experts
+        if experts is None or experts.other is not None:
+            return
+        loras = []
+        if (lora := other_experts_lora(config, stage, or_start=True)) is not None:
+            with local_copy(lora) as path:
+                loras.append((replace(read_adapters(path), expert=experts.others_name), 1.0))
+        self.model.load_other_expert(device, dtype_of(config.compute.precision), offload=True)
+        self.model.use_loras(loras)
 
     def reconstruct(self, sample: TrainingSample, encoder: WanEncoder, chunk: int) -> Tensor:
         """Only the first five frames, since a CPU is slow at full size."""
         if sample.frames is not None:
             sample = encoder.as_latents(replace(sample, frames=sample.frames[: 1 + FRAMES_PER_LATENT], mask=None))
         return self.model.autoencoder.decode(torch.from_numpy(sample.mean)[:2])
+
+    @property
+    def caption_tokens(self) -> int:
+        return TOKENS
+
+    def split_caption(self, caption: str, tokens: int) -> tuple[str, str]:
+        return self.model.prompts.split(caption)
 
     def export(self, stage: StageConfig, weights: dict[str, Tensor], folder: Path) -> None:
         if stage.lora is None:
@@ -270,7 +281,7 @@ def _cast_inputs(network: Any, args: tuple[Any, ...], named: dict[str, Any]) -> 
 
 _SOURCE = "DiffSynth-Studio's examples for Wan (examples/wanvideo/model_training), and for sampling Wan's own code"
 _SHIFT = 5.0
-_SHORTER_LARGE = replace(LARGE, frames=49, height=480, width=832)  # as in those examples
+_OF_WAN_2_2: dict[str, Any] = {"frames": 49, "height": 480, "width": 832}  # as in those examples
 
 
 def fine_tuning(start: str) -> FineTuning | None:
@@ -287,15 +298,17 @@ def fine_tuning(start: str) -> FineTuning | None:
         shape, multiple = published.shape, published.size_multiple
     else:
         raise not_covered(start, f"none of {', '.join(on_the_hub)}")
-    if shape == LARGE:
-        shape = _SHORTER_LARGE
+    if shape == published.shape and (shape == LARGE or published.has_experts):
+        shape = replace(shape, **_OF_WAN_2_2)
     stage = StageConfig(
         name="lora", task=published.tasks[0], frames=shape.frames, height=shape.height, width=shape.width,
         learning_rate=1e-4, warmup_steps=0, ema_decay=0.0, p_mean=round(math.log(_SHIFT), 2), p_std=1.0,
         drop_context=0.0, lora=LoraConfig(rank=32, alpha=32.0),
     )  # fmt: skip
     sampler = published.sampler
-    saving = {"validation_guidance": sampler.guidance, "validation_shift": sampler.shift}
+    saving = {"validation_guidance": sampler.guidance}
+    if published.tasks != ("image_to_video",) or published.has_experts:  # else the shift follows the size
+        saving["validation_shift"] = sampler.shift
     if sampler.low_noise_guidance is not None:
         saving["validation_low_noise_guidance"] = sampler.low_noise_guidance
     return FineTuning(
@@ -322,7 +335,7 @@ def usage(stage: StageConfig) -> str:
     task = stage.task.replace("_", "-")
     lines = [
         "```sh",
-        " ".join(["clipmill sample", task, *options, f"--dtype bfloat16 --prompt {shlex.quote(prompt)} -o video.mp4"]),
+        " ".join(["clipmill sample", task, *options, f"--prompt {shlex.quote(prompt)} -o video.mp4"]),
         "```",
         "",
         "```python",

@@ -5,11 +5,12 @@ alpha, which both then take to be the rank, so alpha / rank is multiplied into B
 """
 
 import re
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-import torch
 from torch import Tensor
+from torch.utils.hooks import RemovableHandle
 
 from curation.weights.compat import ensure_torchvision
 from model.network.weight_files import read_metadata, read_weights, write_weights
@@ -110,6 +111,8 @@ def read_adapters(path: Path) -> Adapters:
         stored[f"diffusion_model.{match[1]}.weight" if match else key] = weight.float().clone()
     if any("dora_scale" in key for key in stored):
         raise LoraError(f"{file} is a DoRA, which is not read")
+    if whole := [key for key, weight in stored.items() if key.rpartition(".")[2].startswith("diff") and weight.any()]:
+        raise LoraError(f"{file} has more than low-rank pairs, such as {whole[0]}")  # diffusers would drop these
     try:
         converted = WanPipeline.lora_state_dict(stored)
     except (KeyError, ValueError, IndexError) as error:
@@ -120,7 +123,7 @@ def read_adapters(path: Path) -> Adapters:
     for key in converted:
         layer = key.removeprefix("transformer.").rpartition(".lora_")[0]
         down, up = (converted.get(f"transformer.{layer}.lora_{side}.weight") for side in "AB")
-        if not key.endswith(".weight") or down is None or up is None:
+        if not key.endswith(".weight") or down is None or up is None or down.ndim != 2:
             raise LoraError(f"{file}: {key} does not fit this model; give the one that the LoRA was trained on")
         layers[layer] = Adapter(down, up)
     if not layers:
@@ -128,23 +131,22 @@ def read_adapters(path: Path) -> Adapters:
     return Adapters(file, layers, expert_of(file))
 
 
-@torch.no_grad()
-def merge_lora(transformer: Any, path: Path, scale: float = 1.0, device: torch.device | None = None) -> None:
-    """Add a LoRA to the weights. `path`: a file that `read_adapters` reads, or the trainer's folder.
+def attach_lora(transformer: Any, adapters: Adapters, scale: float) -> list[RemovableHandle]:
+    """Add a LoRA to the outputs of its layers, until the handles are removed. The weights stay as they are.
 
-    Args:
-        device: where to multiply; by default where the weights are.
-
-    Raises:
-        LoraError, CheckpointError: it cannot be read, or is for another network. No weight has changed then.
+    So a loaded model can take other LoRAs, and bfloat16 does not round away what a LoRA changes in a weight.
     """
-    adapters = read_adapters(path)
-    if problem := adapters.why_not_for(transformer):
-        raise LoraError(problem)
-    for layer, (down, up) in adapters.layers.items():
-        weight = transformer.get_submodule(layer).weight
-        there = device or weight.device
-        weight.copy_((weight.to(there).float() + scale * up.to(there) @ down.to(there)).to(weight.dtype))
+    handles = []
+    for name, (down, up) in adapters.layers.items() if scale else ():
+        layer = transformer.get_submodule(name)
+        device = "cpu" if layer.weight.is_meta else layer.weight.device  # an offloaded layer's pair is offloaded too
+        pair = Adapter(down.to(device, layer.weight.dtype), (scale * up).to(device, layer.weight.dtype))
+        handles.append(layer.register_forward_hook(partial(_add_to_output, pair)))
+    return handles
+
+
+def _add_to_output(pair: Adapter, _layer: Any, inputs: tuple[Tensor, ...], output: Tensor) -> Tensor:
+    return output + inputs[0] @ pair.down.to(inputs[0]).T @ pair.up.to(inputs[0]).T
 
 
 def _file_of(path: Path) -> Path:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import torch
 from PIL import Image
 from torch import Tensor
+from torch.utils.hooks import RemovableHandle
 
 from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
+from model._device import available_memory
 from model.errors import SamplingError
 from model.families.json_files import read_json
 from model.families.wan import _files
@@ -27,10 +29,12 @@ from model.families.wan.directory import (
     size_multiple,
     why_not_frames,
 )
-from model.families.wan.lora import merge_lora, read_adapters
+from model.families.wan.lora import attach_lora
 from model.families.wan.prompts import Prompts
 from model.families.wan.published import ClipShape, Published, built_like
+from model.tasks.lora_files import LoraError
 from model.training.run_file.config import Expert, Task
+from model.training.step.adapters import Adapters
 from model.video_io import to_bytes
 
 STEPS, GUIDANCE = 50, 5.0
@@ -71,6 +75,7 @@ class WanModel:
     """Whether the pipeline gives each token its own time, as for 5 B. In text-to-video these are all the same."""
     image_encoder: ImageEncoder | None = None
     experts: Experts | None = None
+    _lora_hooks: list[RemovableHandle] = field(default_factory=list, init=False)
 
     @classmethod
     def load(cls, folder: Path, dtype: torch.dtype | None = torch.float32, expert: Expert = "high_noise") -> WanModel:
@@ -146,34 +151,37 @@ class WanModel:
         if self.image_encoder is not None:
             self.image_encoder.model.to(device)
 
-    def prepare_for_sampling(
-        self, device: torch.device, loras: Sequence[tuple[str, float]] = (), *, offload: bool = False
-    ) -> None:
-        """Bring the networks to the device, and add LoRAs at their scales. Raises LoraError.
+    def prepare_for_sampling(self, device: torch.device, *, offload: bool = False, working_bytes: int = 0) -> None:
+        """Bring the networks to the device. A transformer that leaves less than `working_bytes` free is offloaded.
 
         Args:
-            offload: leave the transformers on the host, and bring each layer over when it runs.
+            offload: leave the transformers on the host in any case, and bring each layer over when it runs.
         """
         self.move_encoders(device)
-        if self.experts is None:
-            _prepare(self.transformer, device, loras, offload=offload)
-            return
-
-        def meant_for(expert: Expert) -> list[tuple[str, float]]:
-            return [(path, scale) for path, scale in loras if read_adapters(Path(path)).is_for(expert)]
-
         dtype = self.transformer.dtype
-        _prepare(self.transformer, device, meant_for(self.experts.loaded), offload=offload)
-        self.experts = self.with_other_expert(device, dtype, meant_for(self.experts.others_name), offload).experts
+        _place(self.transformer, device, offload=offload, working_bytes=working_bytes)
+        if self.experts is not None:
+            self.load_other_expert(device, dtype, offload=offload, working_bytes=working_bytes)
 
-    def with_other_expert(
-        self, device: torch.device, dtype: torch.dtype, loras: Sequence[tuple[str, float]], offload: bool
-    ) -> WanModel:
-        """Return the model with its second transformer, which has these LoRAs and is ready to sample."""
+    def load_other_expert(
+        self, device: torch.device, dtype: torch.dtype, *, offload: bool, working_bytes: int = 0
+    ) -> None:
+        """Read the second transformer, and make it ready to sample."""
         assert self.experts is not None
         other = _files.read_transformer(self.experts.folder / _files.TRANSFORMERS[self.experts.others_name], dtype)
-        _prepare(other, device, loras, offload=offload)
-        return replace(self, experts=replace(self.experts, other=other))
+        _place(other, device, offload=offload, working_bytes=working_bytes)
+        self.experts = replace(self.experts, other=other)
+
+    def use_loras(self, loras: Sequence[tuple[Adapters, float]]) -> None:
+        """Sample with these LoRAs at their scales, in place of the earlier ones. Raises ValueError."""
+        while self._lora_hooks:
+            self._lora_hooks.pop().remove()
+        for adapters, scale in loras:
+            is_others = self.experts is not None and adapters.is_for(self.experts.others_name)
+            transformer = self.experts.other if self.experts and is_others else self.transformer
+            if problem := adapters.why_not_for(transformer):
+                raise LoraError(problem)
+            self._lora_hooks += attach_lora(transformer, adapters, scale)
 
     def with_weights(self, weights: dict[str, Tensor]) -> WanModel:
         """Return the model with a new, plain transformer that uses these tensors."""
@@ -239,7 +247,7 @@ class WanModel:
             ).frames[0]  # fmt: skip
             frames = self.autoencoder.decode(self.autoencoder.unscaled(latents.transpose(0, 1).float()))
         except torch.OutOfMemoryError as error:
-            raise SamplingError("out of memory; use bfloat16, --offload, a smaller size or fewer frames") from error
+            raise SamplingError("out of memory; use --offload, a smaller size or fewer frames") from error
         if not frames.isfinite().all():
             raise SamplingError("the frames are not finite; use bfloat16 or float32, or a lower guidance")
         return frames
@@ -295,16 +303,14 @@ def _experts(folder: Path, loaded: Expert) -> Experts | None:
     return None if boundary is None else Experts(folder.absolute(), boundary, loaded)
 
 
-def _prepare(transformer: Any, device: torch.device, loras: Sequence[tuple[str, float]], *, offload: bool) -> None:
+def _place(transformer: Any, device: torch.device, *, offload: bool, working_bytes: int) -> None:
     from accelerate import cpu_offload
 
     transformer.requires_grad_(False)
-    if not offload:
-        try:
-            transformer.to(device)
-        except torch.OutOfMemoryError as error:
-            raise SamplingError("the model does not fit the device; use bfloat16 or --offload") from error
-    for path, scale in loras:
-        merge_lora(transformer, Path(path), scale, device)
+    if device.type != "cpu" and not offload:
+        torch.cuda.empty_cache()  # the text encoder has been there
+        offload = sum(p.nbytes for p in transformer.parameters()) + working_bytes > available_memory(device, 1)
     if offload:
         cpu_offload(transformer, device)
+    else:
+        transformer.to(device)

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from curation.plural import plural
+from curation.plural import agreeing, plural
 from model.families.wan._files import read_text_encoder
 from model.training.reports.metrics import with_progress
 from model.training.stage_data.caption_cache import CaptionCache, ClipText
@@ -37,6 +37,7 @@ class Prompts:
         self.tokenizer, self._folder = tokenizer, folder
         self._encoder = encoder.requires_grad_(False).eval()
         self.parameter_count = sum(p.numel() for p in encoder.parameters())
+        self.stored_bytes = sum(p.nbytes for p in encoder.parameters())
         self.token_width: int = encoder.config.d_model
         self._recent: dict[tuple[str, torch.dtype], Tensor] = {}
         self._cache: CaptionCache | None = None
@@ -72,6 +73,9 @@ class Prompts:
         self._cache, self._kept_weights = cache, None
         self._identity = self._identity or self._hash_weights()
         by_digest = {self._digest(each.text, dtype): each for each in texts}
+        if cut := sum(bool(self.split(each.text)[1]) for each in by_digest.values()):
+            have = f"{plural(cut, 'caption')} {agreeing(cut, 'have')}"
+            log.warning("%s more than %d tokens, and the model does not read the rest", have, TOKENS)
         missing = [(digest, each) for digest, each in by_digest.items() if digest not in cache]
         if missing:
             log.info("this rank encodes %s", plural(len(missing), "caption"))
@@ -80,6 +84,18 @@ class Prompts:
                 cache.write(clip, digest, self._encode(text, weights, device))
         if self._folder is not None and self._folder.is_dir():  # a model from a store was read from a temporary copy
             self._encoder = None
+
+    def split(self, caption: str) -> tuple[str, str]:
+        """Return the part of a caption that is read, and the part that is cut off."""
+        from diffusers.pipelines.wan.pipeline_wan import prompt_clean
+
+        if len(caption) < TOKENS // 2:  # no character makes more than a token and a space
+            return caption, ""
+        text = prompt_clean(caption)
+        places = self.tokenizer(text, add_special_tokens=False, return_offsets_mapping=True).offset_mapping
+        if len(places) < TOKENS:  # one is the end token
+            return caption, ""
+        return text[: places[TOKENS - 1][0]], text[places[TOKENS - 1][0] :]
 
     def keep_on(self, device: torch.device, dtype: torch.dtype) -> None:
         """Keep the encoder on the device, for more captions than can be stored."""

@@ -102,6 +102,12 @@ class Published:
         """Return its name without the size, which the weights do not show."""
         return self.name.removesuffix("-480P").removesuffix("-720P")
 
+    def sampler_for(self, shape: ClipShape) -> SamplerSettings:
+        """Return its settings for videos of this shape. Wan 2.1 for images has a shift for each of its two sizes."""
+        if self not in (_I2V_480P, _I2V_720P):
+            return self.sampler
+        return (_I2V_480P if shape.height * shape.width < _BETWEEN_480P_AND_720P else _I2V_720P).sampler
+
     def download(self) -> str:
         """Return the command that fetches it."""
         return f"hf download {self.repository} --local-dir {self.name}"
@@ -110,10 +116,14 @@ class Published:
 _TEXT: tuple[Task, ...] = ("text_to_video",)
 _IMAGE: tuple[Task, ...] = ("image_to_video",)
 _AT_480P, _AT_720P = ClipShape(81, 480, 832, 16.0), ClipShape(81, 720, 1280, 16.0)
+_BETWEEN_480P_AND_720P = 600_000  # pixels
+_OF_I2V = SamplerSettings(
+    steps=40, guidance=5.0, shift=3.0, negative_prompt=f"镜头晃动，{NEGATIVE_PROMPT}"
+)  # camera shake
 T2V_SMALL = Published("Wan2.1-T2V-1.3B", _TEXT, _AT_480P, SamplerSettings(steps=50, guidance=6.0, shift=8.0))
 _T2V_LARGE = Published("Wan2.1-T2V-14B", _TEXT, _AT_480P, SamplerSettings(steps=50, guidance=5.0, shift=5.0))
-_I2V_480P = Published("Wan2.1-I2V-14B-480P", _IMAGE, _AT_480P, SamplerSettings(steps=40, guidance=5.0, shift=3.0))
-_I2V_720P = Published("Wan2.1-I2V-14B-720P", _IMAGE, _AT_720P, SamplerSettings(steps=40, guidance=5.0, shift=5.0))
+_I2V_480P = Published("Wan2.1-I2V-14B-480P", _IMAGE, _AT_480P, _OF_I2V)
+_I2V_720P = Published("Wan2.1-I2V-14B-720P", _IMAGE, _AT_720P, replace(_OF_I2V, shift=5.0))
 TI2V = Published(
     "Wan2.2-TI2V-5B",
     _TEXT + _IMAGE,
@@ -138,7 +148,7 @@ def built_like(network: Mapping[str, Any], *, is_ti2v: bool, has_experts: bool, 
     """Return the published model that a transformer's configuration resembles, whatever its size.
 
     Args:
-        name: of its folder or file. Nothing else tells the model for 720p from that for 480p.
+        name: of its folder or file. Nothing else tells the model for 720p, whose videos are larger by default.
     """
     if is_ti2v:
         return TI2V

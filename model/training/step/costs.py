@@ -80,6 +80,11 @@ class StageCosts(ABC):
         buckets = self.buckets or [Bucket(self.stage.frames, self.stage.height, self.stage.width)]
         return sorted(buckets, key=lambda each: each.frames * each.height * each.width, reverse=True)
 
+    @property
+    def result_bytes(self) -> int:
+        """Of the model that a stage of all weights writes."""
+        return 4 * self.sizes.parameters
+
     def micro_steps(self, compute: ComputeConfig, ranks: int) -> int:
         """Return how many passes each rank makes in a step."""
         return -(-self.stage.global_batch // (compute.micro_batch * ranks))

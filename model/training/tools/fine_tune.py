@@ -94,7 +94,6 @@ def fine_tune(
     if os.path.exists(start):
         folder_of_model, own_loras = model_and_loras(Path(start))
         start, loras = str(folder_of_model), loras or own_loras
-    family, usual = _recognized(start)
     earlier = next((found[0] for each in loras if (found := run_of(Path(each)))), None)
     decision, photos = _data_like(earlier, dataset, decision, photos)
     for folder in photos:
@@ -107,6 +106,7 @@ def fine_tune(
         name, to_export = _decision_and_missing(dataset, decision)
         exports = [f"{dataset.rstrip('/')}/shards/{name}"]
 
+    family, usual = _recognized(start)
     given = {key: value for key, value in keys.items() if value is not None}
     if given.get("trigger_word") == "":
         given["trigger_alone"] = False

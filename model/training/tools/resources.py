@@ -37,9 +37,11 @@ def disk_bytes(config: TrainConfig, layout: Layout) -> dict[str, int]:
     stage = costs.stage
     parts = {"checkpoints": min(stage.steps, saving.keep + _FURTHER_CHECKPOINTS) * costs.checkpoint_bytes}
     if stage.lora is None:
-        parts["result"] = 4 * costs.sizes.parameters
+        parts["result"] = costs.result_bytes
     else:
-        saved_steps = min(saving.keep_loras, -(-stage.steps // saving.every))
+        saved_steps = min(
+            saving.keep_loras, -(-stage.steps // min(saving.every, saving.validate_every or saving.every))
+        )
         parts["LoRAs"] = int((1 + saved_steps) * costs.gradient_bytes)
     parts["captions"] = costs.cache_bytes(layout.compute)
     return {name: size for name, size in parts.items() if size}

@@ -19,7 +19,7 @@ from model.data.order import EpochOrder, MixedOrder
 from model.data.shards import MEDIA, DataError, SampleError, member_of
 from model.training._adapters import add_adapters
 from model.training._checks import check_trainable, checked_data, checked_layout, stage_folder
-from model.training.family import Family, family_class, starting_point
+from model.training.family import Family, starting_point
 from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.held_out import read_held_out, spread_over
 from model.training.reports.metrics import peak_tflops, with_progress
@@ -72,9 +72,9 @@ def validate(
         model.adapt_to(data)
         own_samples(config.saving, stage, data)
         layout = checked_layout(config, stage, model, hardware, data.buckets)
-        tokens = model.caption_tokens if stage.task == "text_to_video" else None
+        tokens = model.caption_tokens if model.reads_captions(stage) else None
         try:
-            replaced = 0 if quick else sample_check(stage, data, tokens)
+            replaced = 0 if quick else sample_check(stage, data, model if tokens else None)
         except DataError as error:
             raise DataError(f"stage {stage.name}: {error}") from error
         samples = sum(map(len, data.dataset.plan.orders))
@@ -163,18 +163,17 @@ class SampleCheck:
         """`most`: about how many samples of a stage to read; None for all."""
         self._most, self.checked = most, 0
         self.cut_captions = set[tuple[str, str]]()
-        self._tokens: int | None = None
+        self._reader: Family | None = None
         self._config, self._ranks = config, ranks
-        self._split_caption = family_class(config.model.family).split_caption
         self._sound = set[tuple[str, int]]()
 
-    def __call__(self, stage: StageConfig, data: StageData, tokens: int | None = None) -> int:
-        """Returns the number of samples that will be replaced. `tokens`: how many of a caption are read, if any.
+    def __call__(self, stage: StageConfig, data: StageData, reader: Family | None = None) -> int:
+        """Returns the number of samples that will be replaced. `reader`: the model, if it cuts long captions.
 
         Raises:
             DataError: the stage would stop at a shard or a sample.
         """
-        self.cut_captions, self._tokens = set(), tokens
+        self.cut_captions, self._reader = set(), reader
         dataset, saving = data.dataset, self._config.saving
         total = sum(map(len, dataset.plan.orders))
         chosen = [self._chosen(order, total) for order in dataset.plan.orders]
@@ -222,7 +221,7 @@ class SampleCheck:
         row, url = source.table.row(number), source.table.urls[source.table.shard_of(number)]
         try:
             caption = dataset.read(source, number, number).caption
-            if self._tokens and self._split_caption(caption, self._tokens)[1]:
+            if self._reader and self._reader.split_caption(caption, self._reader.caption_tokens)[1]:
                 self.cut_captions.add((url, row["key"]))
             if row["txt_offset"] is not None:
                 member_of(url, row, "txt")

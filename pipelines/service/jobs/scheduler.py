@@ -5,7 +5,6 @@ import time
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime
 
 from curation.cluster.connection import KEPT
 from curation.fetch.input_policy import VARIABLE, InputPolicy
@@ -188,7 +187,7 @@ class Scheduler:
                 with self._store.lock:
                     self._store.write(self._store.records.get(record.id, record).but(seen=True))
             if record.wanted == "run" and record.kind == "sample":
-                record = self._stopped_if_overdue(record)
+                record = self._stopped_if_stuck(record)
             if record.wanted == "stop":
                 with suppress(RayUnreachable, UnknownRayJob):
                     self._ray.stop(record.ray_id)
@@ -201,12 +200,11 @@ class Scheduler:
                 return
             self._store.write(self._after(record, seen))
 
-    def _stopped_if_overdue(self, sample: Record) -> Record:
-        most_s = _samples.most_s(self._store.storage(sample.id))
-        if sample.started is None or time.time() - datetime.fromisoformat(sample.started).timestamp() <= most_s:
+    def _stopped_if_stuck(self, sample: Record) -> Record:
+        if not _samples.is_stuck(sample, self._store.storage(sample.id)):
             return sample
         with self._store.lock:
-            said = f"stopped at the limit of {plural(round(most_s / 60), 'minute')}"
+            said = f"stopped after {plural(round(_samples.MOST_STILL_S / 60), 'minute')} without progress"
             sample = self._store.records.get(sample.id, sample).but(wanted="stop", message=said)
             self._store.write(sample)
         return sample

@@ -4,14 +4,16 @@ A sample has a record and a folder of its own, as a job has. Its size and its sa
 """
 
 import io
+import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from datetime import datetime
 from typing import NamedTuple
 
 from PIL import Image
 
 from curation.dataset.trigger_word import model_text
-from curation.runs.sample_files import SampleOrder
+from curation.runs.sample_files import PROGRESS, SampleOrder
 from curation.storage.storage import Storage
 from pipelines.dashboard.run import kept_steps, read_status
 from pipelines.dashboard.run.folder import RunFolder
@@ -21,7 +23,7 @@ from pipelines.service.jobs.store import JobError
 MOST_UNFINISHED = 3  # of one owner
 MOST_KEPT = 50  # of one run
 MOST_STEPS = 8  # in one sample
-MOST_S = 1800.0  # for each of them, from the moment that Ray gets it
+MOST_STILL_S = 1800.0  # without progress; reading a large model shows none
 _LONGEST_SIDE_PX = 4096
 _INPUTS = {"text_to_video": "prompt", "image_to_video": "image"}
 
@@ -84,11 +86,12 @@ def checked_order(
     return SampleOrder(output, number, stage.name, max(steps or stage.steps), seed, prompt, sorted(set(steps)))
 
 
-def most_s(folder: Storage) -> float:
-    """Return how long the sample in this folder may take."""
+def is_stuck(sample: Record, folder: Storage) -> bool:
+    """Return whether a sample that Ray has got has made no progress for too long."""
+    last = datetime.fromisoformat(sample.started).timestamp() if sample.started else time.time()
     with suppress(OSError):
-        return MOST_S * max(1, len(SampleOrder.read(folder).steps))
-    return MOST_S
+        last = max(last, folder.modified_at(PROGRESS))
+    return time.time() - last > MOST_STILL_S
 
 
 def _check_image(image: bytes) -> None:

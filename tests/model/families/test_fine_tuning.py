@@ -100,8 +100,8 @@ def test_a_run_of_all_of_svds_weights_is_the_start_of_a_lora():
     [
         ("Wan2.1-T2V-1.3B", "text_to_video", ["lora"], 6, 8),
         ("Wan2.1-T2V-14B", "text_to_video", ["lora"], 5, 5),
-        ("Wan2.1-I2V-14B-480P", "image_to_video", ["lora"], 5, 3),
-        ("Wan2.1-I2V-14B-720P", "image_to_video", ["lora"], 5, 5),
+        ("Wan2.1-I2V-14B-480P", "image_to_video", ["lora"], 5, None),
+        ("Wan2.1-I2V-14B-720P", "image_to_video", ["lora"], 5, None),
         ("Wan2.2-TI2V-5B", "text_to_video", ["lora"], 5, 5),
         ("Wan2.2-T2V-A14B", "text_to_video", ["high-noise", "low-noise"], 4, 12),
         ("Wan2.2-I2V-A14B", "image_to_video", ["high-noise", "low-noise"], 3.5, 5),

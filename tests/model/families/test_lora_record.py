@@ -103,6 +103,7 @@ def test_a_validation_video_is_made_again_by_its_command(tmp_path, trained, shar
         if kind == "svd":
             tiny_random_model("text_to_video", frames=4).save(tmp_path / "svd")
             config = replace(config, model=replace(config.model, family="svd", start=str(tmp_path / "svd")))
+            config = replace(config, stages=(replace(config.stages[0], fps=(3, 30)),))
         run(config)
     files = sorted(folder.glob("*/samples/*.json"))
     assert len(files) == (2 if kind == "experts" else 1)

@@ -10,9 +10,13 @@ import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
+from model._device import fast_dtype
+from model.families.wan.costs import sampling_bytes
 from model.families.wan.directory import published_like
 from model.families.wan.family import Wan
 from model.families.wan.model import WanModel
+from model.families.wan.published import ClipShape
+from model.families.wan.sampler import WanSampler
 from model.training._checks import checked_layout
 from model.training.run_file.config_file import ConfigError
 from model.training.step.layout import H100_TFLOPS, Hardware
@@ -151,3 +155,41 @@ def test_the_autoencoders_working_memory_is_within_its_estimate(tmp_path, name, 
     )
     assert 0.8 * estimates[0] < encoding.most <= estimates[0]
     assert 0.8 * estimates[1] < decoding.most <= estimates[1]
+
+
+@pytest.mark.parametrize(
+    ("name", "card_gb", "offloaded"),
+    [("Wan2.2-T2V-A14B", 80, 0), ("Wan2.2-T2V-A14B", 48, 1), ("Wan2.2-T2V-A14B", 24, 2), ("Wan2.2-TI2V-5B", 24, 0)],
+)
+def test_sampling_offloads_only_what_does_not_fit(tmp_path, monkeypatch, name, card_gb, offloaded):
+    folder, on_the_host = write_configs(tmp_path, name), []
+    model, other = WanModel.without_weights(folder), WanModel.without_weights(folder).transformer.bfloat16()
+    size = sum(p.nbytes for p in model.transformer.bfloat16().parameters())
+    free = iter([FREE[card_gb], FREE[card_gb] - (0 if offloaded == 2 else size)])
+    monkeypatch.setattr("model.families.wan.model.available_memory", lambda *_: next(free))
+    monkeypatch.setattr("model.families.wan._files.read_transformer", lambda *_: other)
+    monkeypatch.setattr("accelerate.cpu_offload", lambda network, _: on_the_host.append(network))
+    working = sampling_bytes(model, published_like(folder).shape, torch.bfloat16)
+    print(f"\n{name}: {size / GIB:.1f} GiB a transformer, and {working / GIB:.1f} GiB to sample")
+    model.prepare_for_sampling(torch.device("meta"), working_bytes=working)
+    assert len(on_the_host) == offloaded
+
+
+@pytest.mark.parametrize(("capability", "dtype"), [((7, 5), torch.float32), ((8, 0), torch.bfloat16)])
+def test_wan_samples_in_bfloat16_on_a_gpu_that_has_it(monkeypatch, capability, dtype):
+    monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: capability)
+    assert (fast_dtype(torch.device("cuda")), fast_dtype(torch.device("cpu"))) == (dtype, torch.float32)
+
+
+def test_a_model_of_all_weights_is_estimated_with_its_text_encoder(tmp_path):
+    layout = layout_of(tmp_path, "Wan2.1-T2V-1.3B", 80, lora=None)
+    assert disk_bytes(wan_run(tmp_path, tmp_path, tmp_path, "name: a"), layout)["result"] == pytest.approx(
+        29e9, rel=0.02
+    )
+
+
+def test_wan_for_images_has_the_shift_of_the_size_whatever_its_folder_is_called(tmp_path):
+    sampler = WanSampler(write_configs(tmp_path, "Wan2.1-I2V-14B-480P"), (), torch.device("cpu"))
+    settings = [sampler.settings_for(ClipShape(81, *size, 16)) for size in ((480, 832), (832, 480), (720, 1280))]
+    assert [each.shift for each in settings] == [3, 3, 5]
+    assert settings[0].negative_prompt.startswith("镜头晃动")

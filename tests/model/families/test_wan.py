@@ -19,7 +19,7 @@ from model.commands.sample import sample as sample_command
 from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.errors import ModelDirectoryError
-from model.families.wan.lora import merge_lora
+from model.families.wan.lora import read_adapters
 from model.families.wan.model import WanModel
 from model.families.wan.published import ClipShape
 from model.tasks.lora_files import DIFFUSERS_FILE, LoraError
@@ -253,7 +253,7 @@ def test_a_lora_of_another_network_is_refused(tmp_path, wan, layer):
     weights = {f"{layer}.lora_A.weight": torch.ones(2, 7), f"{layer}.lora_B.weight": torch.ones(7, 2)}
     save_file(weights, tmp_path / "other.safetensors")
     with pytest.raises(LoraError, match="does not fit this model"):
-        merge_lora(WanModel.load(wan).transformer, tmp_path / "other.safetensors")
+        WanModel.load(wan).use_loras([(read_adapters(tmp_path / "other.safetensors"), 1.0)])
 
 
 def test_the_service_accepts_a_run_of_wan(tmp_path, shards, wan):

@@ -178,6 +178,7 @@ def test_a_single_file_names_its_download_and_becomes_a_model_beside_that(tmp_pa
     [
         ("a", {"scaled_fp8": torch.zeros(2)}, "2.1", "scaled fp8 weights"),
         ("a", {"model.diffusion_model.blocks.2.ffn.0.weight": torch.zeros(2)}, "2.1", "does not fit"),
+        ("a", {"vae.conv1.weight": torch.zeros(2), "text_encoders.t5.scaled_fp8": torch.zeros(2)}, "2.1", "written"),
         ("a", {}, "2.1-images", "does not fit"),
         ("a", {}, "A14B", "put high_noise or low_noise into the name"),
         ("a_low_noise", {}, "A14B", "written"),
@@ -187,3 +188,35 @@ def test_a_single_file_is_converted_only_if_all_of_it_fits(tmp_path, wan, wan_of
     file = single_file(wan / "transformer", tmp_path / f"{name}.safetensors", **more)
     assert message in convert(file, tmp_path / "mine", "--base", wan_of(base))
     assert (tmp_path / "mine").exists() == (message == "written")
+
+
+def test_a_lora_with_whole_weights_beside_its_pairs_is_not_applied_in_part(tmp_path, wan, first):
+    more = {"diffusion_model.blocks.0.norm3.diff": torch.ones(24)}
+    save_file(load_file(first / DIFFUSERS_FILE) | more, tmp_path / "distilled.safetensors")
+    with pytest.raises(ValueError, match="more than low-rank pairs"):
+        clipmill.sample(wan, "a dog", lora=tmp_path / "distilled.safetensors", **SMALL)
+
+
+@pytest.mark.parametrize("version", ["2.1", "A14B", "svd"])
+def test_a_merged_model_makes_the_video_of_its_loras(tmp_path, shards, wan_of, version):
+    stages = ["name: a"] if version != "A14B" else [f"name: {e}, expert: {e}" for e in ("high_noise", "low_noise")]
+    stages = [f"{stage}, steps: 2, trigger_word: zq, lora: {{rank: 4}}" for stage in stages]
+    base = tmp_path / "svd" if version == "svd" else wan_of(version)
+    config = wan_run(tmp_path / "run", shards, base, *stages)
+    if version == "svd":
+        tiny_random_model("text_to_video", frames=4).save(base)
+        config = replace(config, model=replace(config.model, family="svd"))
+    lora, small = run(config), SMALL | {"steps": 4}
+    wanted, before = clipmill.sample(tmp_path / "run", "a dog", **small), clipmill.sample(base, "zq, a dog", **small)
+    assert (wanted - before).abs().max() > 1e-3
+    assert "merged" in convert(tmp_path / "run", tmp_path / "new")
+    torch.testing.assert_close(clipmill.sample(tmp_path / "new", "a dog", **small), wanted, atol=1e-4, rtol=0)
+    assert torch.equal(clipmill.sample(base, "zq, a dog", **small), before)
+    assert "with 1 LoRA merged" in convert(shutil.copytree(lora, tmp_path / "download"), tmp_path / "b", "--base", base)
+
+
+def test_a_second_video_does_not_replace_the_first(tmp_path, first, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for prompt in ("a dog", "a cat"):
+        CliRunner().invoke(sample_command, ["text-to-video", "--model", str(first), "--steps", "1", "--prompt", prompt])
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["text-to-video-2.mp4", "text-to-video.mp4"]

@@ -16,6 +16,7 @@ from PIL import Image
 
 from curation.dataset.trigger_word import with_trigger
 from model.commands.train import train
+from model.families.wan.lora import read_adapters
 from model.families.wan.model import WanModel
 from model.families.wan.published import ClipShape
 from model.tasks.camera_lora import LoraAdapters
@@ -104,7 +105,8 @@ def svd(tmp_path_factory, world):
 
 def samples_of_wan(folder: Path, subjects: list[Subject], lora: Path | None = None, trigger: str = "") -> list[Sample]:
     model, shape = WanModel.load(folder), ClipShape.load(folder)
-    model.prepare_for_sampling(CPU, [] if lora is None else [(str(lora), 1.0)])
+    model.prepare_for_sampling(CPU)
+    model.use_loras([] if lora is None else [(read_adapters(lora), 1.0)])
     samples = []
     for seed, subject in enumerate(subjects):
         options = {"device": CPU, "text_dtype": torch.float32, "seed": seed, "steps": 12, "guidance": 2.5}

@@ -3,6 +3,7 @@
 import base64
 import io
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from PIL import Image
 
 from curation.fetch.input_policy import VARIABLE
 from curation.runs.files import step_folder
-from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder
+from curation.runs.sample_files import IMAGE, NO_START, PROGRESS, START, TRAINED, SampleOrder
 from curation.storage.storage import Storage
 from pipelines.job.cluster.ray_jobs import Reservation
 from pipelines.service.jobs.record import RUN_FILE, Record, now, write_record
@@ -107,10 +108,18 @@ def test_a_bad_order_leaves_nothing(service: Service, order: dict, status: int, 
 def test_samples_are_limited_in_number_and_time(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
     first, *others = (submit(service).json()["id"] for _ in range(3))
     refused(submit(service), 429, "3 samples that are not finished")
-    monkeypatch.setattr(samples, "MOST_S", -60.0)
+    service.jobs.tick()
+    folder = service.jobs.storage(first)
+    service.jobs._store.write(service.jobs.get(first).record.but(started="2020-01-01T00:00:00Z"))
+    folder.write(PROGRESS, b"video 1 of 2")
     for _ in range(3):
         service.jobs.tick()
-    assert (listed(service)[-1]["state"], listed(service)[-1]["message"][:20]) == ("cancelled", "stopped at the limit")
+    assert listed(service)[-1]["state"] == "starting", "it is slow, but it makes progress"
+    os.utime(folder.path(PROGRESS), (0, 0))
+    for _ in range(3):
+        service.jobs.tick()
+    stopped = "stopped after 30 minutes without progress"
+    assert (listed(service)[-1]["state"], listed(service)[-1]["message"]) == ("cancelled", stopped)
     monkeypatch.setattr(samples, "MOST_KEPT", 3)
     newest = submit(service).json()["id"]
     assert {each["id"] for each in listed(service)} == {newest, *others}
@@ -129,7 +138,6 @@ def test_saved_steps_of_an_unfinished_stage_are_sampled(service: Service) -> Non
     assert submit(service, image=image).json()["steps"] == [20]
     both = submit(service, image=image, steps=[20, 10]).json()
     assert (both["steps"], both["prompt"]) == ([10, 20], "ohwx, a dog")
-    assert samples.most_s(service.jobs.storage(both["id"])) == 2 * samples.MOST_S
     service.jobs.storage(both["id"]).write("step-10.mp4", b"video")
     assert listed(service)[0]["files"] == ["step-10.mp4", IMAGE]
     assert service.http.get(f"/api/samples/{both['id']}/step-10.mp4").content == b"video"
