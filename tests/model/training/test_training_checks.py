@@ -39,7 +39,7 @@ def test_nothing_to_train_and_replicas_that_do_not_come_out_stop_a_run_before_it
 def test_a_size_the_network_cannot_take_says_which_would_do(tmp_path: Path, shards: Path) -> None:
     config = small_run(tmp_path / "run", shards, "preset: image-to-video-320")
     odd = replace(config, stages=(replace(config.stages[0], height=30),))
-    with pytest.raises(ConfigError, match=r"30x32.*multiples of 8"):
+    with pytest.raises(ConfigError, match=r"32x30.*multiples of 8"):
         run(odd)
     assert not list((tmp_path / "run").rglob("step-*"))
 
@@ -48,7 +48,7 @@ def test_a_later_stage_that_cannot_run_is_refused_before_the_first_one_trains(tm
     first = "preset: image-to-video-320, learned_c_in: scale"
     for later, message in (
         ("preset: camera-zooming", r"stage camera-zooming: .*are not labelled zooming"),
-        ("preset: image-to-video-576, height: 30", r"stage image-to-video-576: size 30x32.*multiples of 8"),
+        ("preset: image-to-video-576, height: 30", r"stage image-to-video-576: size 32x30.*multiples of 8"),
         ("preset: image-to-video-576, learned_c_in: function", r"learned_c_in: function, but it starts .*kind scale"),
     ):
         with pytest.raises((ConfigError, DataError), match=message):
