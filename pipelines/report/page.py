@@ -4,7 +4,7 @@
     statistics/NAME.sources.parquet   the funnel of each source
 
 Nothing is loaded from elsewhere: figures are inline SVG, thumbnails are embedded. File names, messages and captions
-are escaped by the template.
+are escaped by the template. Paths are relative to their input, because the page is passed on.
 """
 
 import base64
@@ -24,6 +24,7 @@ from curation.version import __version__
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision, write_parquet
+from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.outputs import as_owner_of_report
 from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
@@ -90,7 +91,7 @@ def _write(catalog: Catalog, name: str, scores: Scores | None) -> None:
         if sample_of(scores):  # with so many clips, the dashboard's first screen needs these from the cache
             slider_summaries(scores, bounds)
             can_mask(scores)
-    where.storage.write("report.html", page.encode())
+    where.storage.write("report.html", read_job_inputs(where.storage).without_folders(page).encode())
 
 
 def as_json(data: dict[str, Any]) -> str:
@@ -141,7 +142,6 @@ def render(
         .get_template("report/report.html.j2")
         .render(
             title=str(dataset).rstrip("/").rpartition("/")[2],
-            dataset=str(dataset),
             name=name,
             version=__version__,
             found=found,
@@ -204,8 +204,11 @@ def _read_shown(dataset: Dataset, scores: Scores, groups: Sequence[dict[str, Any
     """Replace the places in each group's `shown` by rows with thumbnails, which are read together."""
     rows = scores.rows(sorted({place for group in groups for place in group["shown"]}), embeddings=False)
     jpegs = dataset.storage.each(partial(_stored_thumbnail, dataset), rows)
+    inputs = read_job_inputs(dataset.storage)
     by_place = {row["place"]: row | {"_jpeg": jpeg} for row, jpeg in zip(rows, jpegs, strict=True)}
     for row in by_place.values():
+        # The template shortens texts, and a path that is cut off ends in the name of a folder.
+        row |= {name: inputs.without_folders(text) for name, text in row.items() if isinstance(text, str)}
         row["thumbnail"] = _thumbnail(row)
     for group in groups:
         group["shown"] = [dict(by_place[place]) for place in group["shown"]]

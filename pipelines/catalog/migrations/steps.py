@@ -2,11 +2,14 @@
 
 import base64
 from collections.abc import Callable
+from dataclasses import asdict
 from typing import Any, NamedTuple
 
 import pyarrow as pa
 
 from curation.data_files import read_yaml
+from curation.dataset.job_inputs import JobInputs, input_folders
+from curation.lists.layout import plain_name
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.scores.clip_ids import id_numbers
 
@@ -54,9 +57,19 @@ def _marks_by_number(marks: Record, _: Dataset) -> Record | None:
     return marks | {"searched": searched, "examples": searched, "showing": list(map(encoded, marks["showing"]))}
 
 
+def _inputs_of_job(_: Record, dataset: Dataset) -> Record | None:
+    """Up to 0.11, only job.yaml named the inputs, and no record said which columns are from sidecars."""
+    if not dataset.storage.exists("job.yaml"):
+        return None
+    given = read_yaml(dataset.storage.read("job.yaml")).get("input", {})
+    columns = tuple(map(plain_name, given.get("columns") or ()))
+    return asdict(JobInputs(input_folders(given.get("uris", ())), columns))
+
+
 STEPS = {
     2: Step(".job-filters.json", _filters_of_finished_job, creates=True),
     3: Step("partition.json", _partition_by_whole_urls),
     4: Step("cache/marks.json", _marks_by_number),
+    5: Step(".inputs.json", _inputs_of_job, creates=True),
 }
 """By the format that each leads to."""
