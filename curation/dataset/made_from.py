@@ -2,7 +2,7 @@
 
 Shards, a trainer's folder, latents and report.html each record `made_from` as it was before they read the dataset.
 `why_stale` compares such a record with that of now. A record holds hashes of content, and no paths or times, so it
-stays valid in a moved or copied dataset. It takes three listings and a few small files at any size.
+stays valid in a moved or copied dataset. It takes a few listings and small files at any size.
 
 Equal records mean an equal result. Different ones may still give the same, as after an edit of a dropped clip. So
 whatever renews a result compares its files first, and leaves those that are right.
@@ -30,6 +30,7 @@ DIGESTS = "clip-digests.txt"
 OF_SHARDS = ".made-from.json"
 """The record of an export, beside its shards."""
 UNFINISHED = "the export is being written, or was interrupted"
+UNRECORDED = "it has no record of what it was made from"
 _CHANGES = {
     "decision": "the decision has changed since",
     "edits": "clips were edited since",
@@ -49,7 +50,7 @@ def made_from(dataset: Storage, decision: str) -> dict[str, str]:
 def why_stale(recorded: MadeFrom, now: MadeFrom) -> str:
     """Return what has changed since a result was made, as a clause; "" if the result is current."""
     if not recorded:
-        return "it is unfinished, or does not say what it was made from"
+        return UNRECORDED
     return next((_CHANGES[key] for key in now if recorded.get(key) != now[key]), "")
 
 
@@ -101,7 +102,7 @@ def _clips(dataset: Storage) -> str:
     """Only a commit replaces a file, and that changes `DIGESTS`. A running job adds files, whose names count."""
     uncommitted = [name for name in dataset.list("sources") if name.startswith("part-live-")]
     files = {name: size for name, size in _sizes(dataset, "clips").items() if name.startswith(("part-", ".compaction"))}
-    return digest(uncommitted, files, _content(dataset, DIGESTS))
+    return digest(uncommitted, files, _content(dataset, DIGESTS), _sizes(dataset, "").get("removed.jsonl"))
 
 
 # ----------------------------------------------------------------------------------------------------------------------

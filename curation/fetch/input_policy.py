@@ -41,11 +41,13 @@ class InputPolicy:
         roots: local folders (absolute) and URLs; what lies below one of them may be read.
         web: http and https, of any server with a public address.
         pages: yt-dlp may fetch the videos of web pages that are allowed.
+        writable: the datasets whose shards a training run may bring up to date.
     """
 
     roots: tuple[str, ...] = ()
     web: bool = False
     pages: bool = False
+    writable: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, roots: Sequence[str], web: bool = False, pages: bool = False) -> "InputPolicy":
@@ -105,7 +107,7 @@ class InputPolicy:
 
     def dumps(self) -> str:
         """The policy as the value of `VARIABLE`."""
-        return json.dumps({"roots": self.roots, "web": self.web, "pages": self.pages})
+        return json.dumps({"roots": self.roots, "web": self.web, "pages": self.pages, "writable": self.writable})
 
 
 def from_environment() -> InputPolicy | None:
@@ -114,7 +116,9 @@ def from_environment() -> InputPolicy | None:
     if text is None:
         return None
     data = json.loads(text)
-    return InputPolicy(tuple(data["roots"]), bool(data["web"]), bool(data.get("pages")))
+    return InputPolicy(
+        tuple(data["roots"]), bool(data["web"]), bool(data.get("pages")), tuple(data.get("writable", ()))
+    )
 
 
 def check_allowed(uri: str) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import warnings
 from collections.abc import Iterable, Mapping
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
@@ -17,6 +17,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.export.shards.write import export
+from pipelines.report.following import following
 from pipelines.search.examples import answers
 from pipelines.selection import clips as catalog
 
@@ -51,7 +52,8 @@ class Clips(catalog.Clips):
 
         if hasattr(table, "reset_index"):
             table = table.reset_index(drop="clip_id" in table.columns)  # type: ignore[union-attr]
-        done = join(self.dataset, pa.table(table))
+        with following():
+            done = join(self.dataset, pa.table(table))
         for line in done.warnings():
             warnings.warn(line, stacklevel=2)
         if done.unknown:
@@ -88,7 +90,8 @@ class Clips(catalog.Clips):
         if concept.needs_models(self.dataset, name):
             with Display() if progress else nullcontext(lambda _: None) as show:
                 run_models(self.dataset, name, decision, address, show)
-        concept.apply(self.dataset, name)
+        with following():
+            concept.apply(self.dataset, name)
         return self
 
     def examples(self, concept: str) -> dict[str, bool]:
@@ -140,6 +143,9 @@ class Clips(catalog.Clips):
                 f"{plural(index['errors'], 'clip')} could not be exported; see {folder}/errors.parquet", stacklevel=2
             )
         return [f"{folder}/{shard['url']}" for shard in index["shardlist"]]
+
+    def _changing(self) -> AbstractContextManager[None]:
+        return following()
 
     def _decision(self) -> str:
         """The name of a decision that keeps exactly these clips."""

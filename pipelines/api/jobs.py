@@ -24,6 +24,7 @@ from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.output import job_locked
 from pipelines.job.status.progress import Display, source_totals, total_failure
 from pipelines.job.status.summary import dropped_lines, failed_everywhere, failed_scores, nothing_kept_lines
+from pipelines.report.following import following
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import adding_to, apply, resolve
 from pipelines.spec.presets import with_preset
@@ -205,7 +206,8 @@ def prune(dataset: Place, decisions: str | Iterable[str], *, dry_run: bool = Fal
     Raises:
         DatasetError: there is no such decision, or a job is writing to the dataset. Nothing is deleted then.
     """
-    return prune_clips(os.fspath(dataset), _listed(decisions), dry_run, lambda _: True, lambda _: None)
+    with following():
+        return prune_clips(os.fspath(dataset), _listed(decisions), dry_run, lambda _: True, lambda _: None)
 
 
 def _listed(given: Place | Iterable[Place]) -> list[str]:

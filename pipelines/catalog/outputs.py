@@ -75,6 +75,11 @@ def as_owner_of_report(storage: Storage, name: str, write: Callable[[], None]) -
         log.warning("the report was left to a later command (%s)", error)
 
 
+def is_report_unfinished(storage: Storage, name: str) -> bool:
+    """Return whether a decision's report is being written on a disk, or its writer was killed."""
+    return storage.is_local and storage.exists(f"{_PREFIX}report-{name}")
+
+
 def write_unless_removed(storage: Storage, before: list[Any], write: Callable[[], None]) -> None:
     """Make a short write under the lock on choices, unless a takedown has begun since `removals` returned `before`."""
     with exclusive(storage):

@@ -30,6 +30,9 @@ Show = Callable[[str], None]
 
 log = logging.getLogger("clipmill.job")
 
+LISTENERS: list[Callable[[Dataset], None]] = []
+"""Are told of each dataset whose transaction has ended. They must not wait, or change it."""
+
 
 class _Open(threading.local):
     """The uris of the datasets whose tables and whose choices this thread has locked, or whose choices it recovers."""
@@ -75,6 +78,8 @@ def transaction(
         yield warnings
         if follows and dataset.storage.exists(HELD):
             warnings += hooks.call("after_storing", dataset)
+    for listener in LISTENERS[:]:
+        listener(dataset)
 
 
 @as_listed()

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 
 from curation.clips.delivery import plan_delivery
+from curation.dataset.made_from import MadeFrom, made_from
 from curation.dataset.parts import partial_notice
 from curation.dataset.public_rows import public_rows
 from curation.errors import NOT_APPLICABLE, CannotDecode
@@ -57,10 +58,8 @@ SHOWN_SOURCES = 200
 
 
 @as_listed()
-def write_report(dataset: str | Dataset, name: str, scores: Scores | None = None) -> str:
+def write_report(dataset: str | Dataset, name: str) -> str:
     """Write statistics/NAME.json and report.html for a decision. Returns where the report is.
-
-    `scores`: by default those of the dataset as it is now.
 
     Raises:
         DatasetError: there is no such dataset or decision.
@@ -69,17 +68,17 @@ def write_report(dataset: str | Dataset, name: str, scores: Scores | None = None
     catalog = open_catalog(dataset)
     where = catalog.dataset
     read_decision(where, name)  # a mistyped name gets no claim
-    given = [scores]  # they are outdated in a second attempt
-    as_owner_of_report(where.storage, name, lambda: _write(catalog, name, given.pop() if given else None))
+    as_owner_of_report(where.storage, name, lambda: _write(catalog, name))
     return where.storage.url("report.html")
 
 
-def _write(catalog: Catalog, name: str, scores: Scores | None) -> None:
+def _write(catalog: Catalog, name: str) -> None:
     where = catalog.dataset
     open_for_reading(where, settled=where.storage.exists(REMOVAL))  # it must not show a video that is being removed
+    state = made_from(where.storage, name)
     decision = read_decision(where, name)
     with catalog.lock:
-        scores = whole_scores(catalog, every_score=True) if scores is None else scores
+        scores = whole_scores(catalog, every_score=True)
         bounds = bounds_of(scores, decision)
         found = {"decision": name} | statistics(scores, bounds)
         if audit := Audit(catalog.edits, name).result():
@@ -87,7 +86,7 @@ def _write(catalog: Catalog, name: str, scores: Scores | None) -> None:
         where.storage.write(f"statistics/{name}.json", as_json(public(found)).encode())
         rows = map(public_rows, per_source(scores, bounds))
         write_parquet(where, f"statistics/{name}.sources.parquet", PER_SOURCE, rows, repetitive=["status", "reason"])
-        page = render(where, name, with_all_cpu_time(found, where.storage), scores, bounds, decision)
+        page = render(catalog, with_all_cpu_time(found, where.storage), scores, bounds, decision, state)
         if sample_of(scores):  # with so many clips, the dashboard's first screen needs these from the cache
             slider_summaries(scores, bounds)
             can_mask(scores)
@@ -101,14 +100,15 @@ def as_json(data: dict[str, Any]) -> str:
 
 
 def render(
-    dataset: Dataset,
-    name: str,
+    catalog: Catalog,
     found: dict[str, Any],
     scores: Scores,
     bounds: Sequence[Bound],
     decision: dict[str, Any],
+    state: MadeFrom,
 ) -> str:
     """The page's HTML."""
+    dataset = catalog.dataset
     judged = judge(scores, bounds)
     dropping = dropping_filters(judged.outcome, scores.known)
     rows = figures.funnel(found["funnel"]["steps"], scores.known, dropping)
@@ -129,7 +129,7 @@ def render(
         examples = group["shown"][:EXAMPLES]
         edges.setdefault(each.score.name, {"shown": examples, "looks": ["dropped"] * len(examples), "column": ""})
     repairs = [] if limit is None else _repaired(scores, judged.kept, bounds)
-    _read_shown(dataset, scores, [all_kept, *dropped, *repairs, *edges.values()])
+    _read_shown(catalog, scores, [all_kept, *dropped, *repairs, *edges.values()])
     kept = all_kept["shown"]
     for row in kept:
         row |= display.shown_as_delivered(row, limit, is_masked) | {"thumbnail": _thumbnail(row, limit)}
@@ -142,7 +142,8 @@ def render(
         .get_template("report/report.html.j2")
         .render(
             title=str(dataset).rstrip("/").rpartition("/")[2],
-            name=name,
+            name=decision["name"],
+            made_from=json.dumps(state),
             version=__version__,
             found=found,
             audit=audit_lines(found.get("audit")),
@@ -200,9 +201,10 @@ def _dropped(scores: Scores, judged: Judged, found: Sequence[Filter]) -> list[di
     return [{"filter": drop, "shown": places} for drop, places in zip(found, shown, strict=True)]
 
 
-def _read_shown(dataset: Dataset, scores: Scores, groups: Sequence[dict[str, Any]]) -> None:
+def _read_shown(catalog: Catalog, scores: Scores, groups: Sequence[dict[str, Any]]) -> None:
     """Replace the places in each group's `shown` by rows with thumbnails, which are read together."""
     rows = scores.rows(sorted({place for group in groups for place in group["shown"]}), embeddings=False)
+    dataset, rows = catalog.dataset, catalog.edits.refresh().overlay(rows)
     jpegs = dataset.storage.each(partial(_stored_thumbnail, dataset), rows)
     inputs = read_job_inputs(dataset.storage)
     by_place = {row["place"]: row | {"_jpeg": jpeg} for row, jpeg in zip(rows, jpegs, strict=True)}

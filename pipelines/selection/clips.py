@@ -9,7 +9,7 @@ from __future__ import annotations
 import operator
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 
@@ -289,7 +289,7 @@ class Clips:
         """
         if self._steps:
             raise ValueError("decide applies rules to a whole dataset; for a selection, use .filter(rules).save(name)")
-        with self.catalog.lock, transaction(self.dataset):
+        with self._changing(), self.catalog.lock, transaction(self.dataset):
             scores = whole_scores(self.catalog)
             record = write_decision(self.dataset, scores, read_rules(rules, self.dataset, scores, _warn), name, seen)
         for warning in mixed_version_warnings(scores, record["rules"], str(self.dataset)):
@@ -303,7 +303,7 @@ class Clips:
         that no single set of rules describes, such as a slice, is saved as a list of clip ids.
         """
         check_name(name)
-        with self.catalog.lock, transaction(self.dataset), self.current() as (snapshot, selected):
+        with self._changing(), self.catalog.lock, transaction(self.dataset), self.current() as (snapshot, selected):
             write_decision(
                 self.dataset, whole_scores(self.catalog), selection_rules.rules_for(snapshot, selected), name
             )
@@ -412,27 +412,31 @@ class Clips:
         return self._set_texts(TRANSCRIPT, transcripts)
 
     def _set_texts(self, field: str, texts: Mapping[str, str | None]) -> int:
-        with self.catalog.lock, transaction(self.dataset):
+        with self._changing(), self.catalog.lock, transaction(self.dataset):
             scores = self.catalog.now().parts
             originals = listing.originals(scores, places_of(scores, list(texts)), field)
             return _changed(manual_edits.set_texts(self.catalog.edits, field, texts, originals))
 
     def trim_clip(self, clip_id: str, start: float | None = None, end: float | None = None) -> Clip:
         """Set where a clip starts and ends, in seconds of the stored clip; None leaves that side as it is."""
-        return self._corrected(corrections.trim(self.catalog, clip_id, start, end, editing_crop_limit(self)))[0]
+        with self._changing():
+            return self._corrected(corrections.trim(self.catalog, clip_id, start, end, editing_crop_limit(self)))[0]
 
     def split_clip(self, clip_id: str, at: float) -> tuple[Clip, Clip]:
         """Make two clips of one, at a time in seconds of the stored clip. The first keeps the id."""
-        first, second = self._corrected(corrections.split(self.catalog, clip_id, at))
+        with self._changing():
+            first, second = self._corrected(corrections.split(self.catalog, clip_id, at))
         return first, second
 
     def join_clips(self, clip_id: str, other_id: str) -> Clip:
         """Make one clip of two neighbours. It has the id of the earlier one."""
-        return self._corrected(corrections.join(self.catalog, clip_id, other_id))[0]
+        with self._changing():
+            return self._corrected(corrections.join(self.catalog, clip_id, other_id))[0]
 
     def crop_clip(self, clip_id: str, rectangle: corrections.Rectangle) -> Clip:
         """Crop a clip to (left, top, right, bottom), as fractions of the stored frame; or `"none"`, or `"auto"`."""
-        return self._corrected(corrections.crop(self.catalog, clip_id, rectangle, editing_crop_limit(self)))[0]
+        with self._changing():
+            return self._corrected(corrections.crop(self.catalog, clip_id, rectangle, editing_crop_limit(self)))[0]
 
     def crop_videos(self, rectangle: corrections.Rectangle) -> int:
         """As `crop_clip`, for all clips that these clips' videos have or will have. Returns how many they have."""
@@ -449,13 +453,18 @@ class Clips:
 
     def undo_edit(self, change: int | None = None) -> str:
         """Undo the dataset's last edit or correction, or the one with that number. Returns what was undone."""
-        return manual_edits.undo(self.catalog.edits, change)
+        with self._changing():
+            return manual_edits.undo(self.catalog.edits, change)
+
+    def _changing(self) -> AbstractContextManager[None]:
+        """Surrounds every change. Commands and pages see to report.html themselves."""
+        return nullcontext()
 
     @contextmanager
     def _editing(self) -> Iterator[tuple[Snapshot, np.ndarray]]:
         """The clips that an edit goes to. An edit can take them out of the selection, or bring others in; the next
         one still goes to the same clips, so that `bad.drop(); bad.tag("bad")` tags those that were dropped."""
-        with self.catalog.lock, transaction(self.dataset), self.current() as (snapshot, selected):
+        with self._changing(), self.catalog.lock, transaction(self.dataset), self.current() as (snapshot, selected):
             clips, last = selected.clips_in(snapshot), self._edited
             if last and last.tables == snapshot.files and last.clips_after.is_same(clips.clips):
                 clips = last.clips

@@ -185,6 +185,9 @@ class ExportPlan:
     """By role, the models that write `Planned.anew`."""
     deleted: dict[str, Planned] = field(default_factory=dict)
     """The files that are left out because a person has deleted them from the folder, each with its clip."""
+    split: str = ""
+    made_from: dict[str, str] = field(default_factory=dict)
+    """The state of the dataset and the choices that gave this plan: see `curation.dataset.made_from`."""
 
     def captions(self, clip: Planned) -> list[str]:
         """Of the clip's files, before any is captioned anew."""

@@ -1,15 +1,14 @@
 """A written export for another machine: its files, and a configuration that names them from where they are put."""
 
-from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from pipelines.catalog.dataset import Dataset, DatasetError
+from curation.dataset.made_from import why_stale
+from pipelines.catalog.dataset import DatasetError
 from pipelines.trainers._destination import Destination
-from pipelines.trainers._folder_edits import LEAVING, mark
 from pipelines.trainers._masks import mask_name
-from pipelines.trainers._owners import clip_id_of, removed_clips
+from pipelines.trainers.plan import ExportPlan
 from pipelines.trainers.run import Order, _trainer, model_of
-from pipelines.trainers.write import FinalCaption, open_folder
+from pipelines.trainers.write import open_folder
 
 
 class _Unpacked(Destination):
@@ -31,44 +30,33 @@ class PortableExport:
 
     Attributes:
         name: of the folder on the other machine, in the trainer's working directory.
+        stale: why the folder is not what the plan would write; "" if it is.
     """
 
-    def __init__(self, dataset: Dataset, dataset_name: str, order: Order, folder: Path) -> None:
-        self._dataset, self._trainer, self._model = dataset, _trainer(order), model_of(order)
+    def __init__(self, dataset_name: str, order: Order, plan: ExportPlan, folder: Path) -> None:
+        self._trainer, self._model = _trainer(order), model_of(order)
         self._record = open_folder(folder, self._trainer, self._model.name if self._model else None)
         self.name = f"{dataset_name}-{folder.name}"
         self._out = _Unpacked(folder, self.name)
+        self.stale = why_stale(self._record.made_from, plan.made_from)
 
     @property
-    def _is_finished(self) -> bool:
-        """Whether the last export into the folder came to its end."""
-        files = self._record.files.values()
-        return bool(self._record.own) and all("caption" in file and LEAVING not in file for file in files)
+    def is_begun(self) -> bool:
+        return bool(self._record.files)
 
     @property
     def next_step(self) -> str:
         return self._trainer.next_step(self._out)
 
-    def holds(self, captions: Mapping[str, FinalCaption], deleted: Collection[str]) -> bool:
-        """Return whether the folder has these files with these captions, and no others but those that were deleted."""
-        if not self._is_finished or self._record.files.keys() - deleted != captions.keys():
-            return False
-        for name, caption in captions.items():
-            if not caption.is_edited and self._record.files[name]["caption"] != mark(caption.text):
-                return False
-        return True
-
     def files(self) -> tuple[dict[str, int], dict[str, bytes]]:
         """Return the sizes of the files to copy, and the content of the trainer's own, which replace the stored ones.
 
         Raises:
-            DatasetError: the export is unfinished, or has a video that was taken down.
+            DatasetError: the export is stale.
             OSError: it cannot be read.
         """
-        if not self._is_finished:
-            raise DatasetError("this export is not written to its end; write it first")
-        if not removed_clips(self._dataset).isdisjoint(map(clip_id_of, self._record.files)):
-            raise DatasetError("this export has clips of a video that was taken down; write it again first")
+        if self.stale:
+            raise DatasetError(f"this export is not up to date, as {self.stale}; write it first")
         buckets = [bucket for bucket in self._record.buckets if self._out.clips([bucket.name])]
         # Other folders are a trainer's caches, and the hidden record names places on the server.
         folders = [""]

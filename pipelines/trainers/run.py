@@ -10,10 +10,13 @@ from functools import partial
 from pathlib import Path
 
 from curation.clips.clip import Stretch
+from curation.dataset.made_from import digest, made_from
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.migrations.trainer_folders import FIXED
+from pipelines.catalog.transaction import open_for_reading
+from pipelines.catalog.verdicts.split import TRAIN
 from pipelines.trainers._destination import Destination
 from pipelines.trainers._folder_edits import LEAVING, leave_out_deleted
 from pipelines.trainers._notes import notes
@@ -85,6 +88,8 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
     else:
         caption = captioner(order.caption) if order.caption != "none" else lambda row: ""
     sizing = _sizing(order, trainer, model, record) if model else None
+    open_for_reading(dataset, settled=True)
+    state = made_from(dataset.storage, check_name(order.decision))
     try:
         found = plan(
             dataset,
@@ -107,6 +112,9 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         replace(clip, even_motion=order.even_motion, silent=trainer.needs_audio and not clip.row["has_audio"])
         for clip in found.clips
     ]
+    found.split = order.split
+    if folder:
+        _check_same_split(found, record, folder)
     if folder and not order.restore_deleted:
         leave_out_deleted(Destination(folder), record.files, found)
     if template and "caption" in template.fields and order.piece_captions is not False:
@@ -114,7 +122,25 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
     found.notes = [*notes(found, trainer), *found.notes]
     if model and (trimmed := [str(frames) for frames in order.lengths or () if model.fitting(frames) != frames]):
         found.notes.append(f"--frames {','.join(trimmed)}: shortened to {model.frame_step}n+1, as {trainer.name} would")
+    found.made_from = state | {"choices": _choices(order, found)}
     return found
+
+
+def _choices(order: Order, found: ExportPlan) -> str:
+    """Hash what an order has come to, so that a length counts the same whether it was typed or chosen to fit."""
+    captions = order.caption, order.trigger, order.caption_template, any(clip.anew for clip in found.clips)
+    clips = order.split, found.lengths, str(found.sizing or order.size), order.even_motion
+    return digest(order.decision, _trainer(order).batch_size, captions, clips)
+
+
+def _check_same_split(found: ExportPlan, record: Record, folder: Path | str) -> None:
+    """One split would replace the other. A folder that does not name its split is known by its clips."""
+    there = record.split
+    if not there:
+        has_some = not set(map(clip_id_of, record.files)).isdisjoint(clip.row["clip_id"] for clip in found.clips)
+        there = found.split if has_some else TRAIN
+    if record.files and there != found.split:
+        raise DatasetError(f"{folder} holds the split {there}: give {found.split} another folder")
 
 
 def export_for(
@@ -144,7 +170,7 @@ def model_of(order: Order) -> Model | None:
 
 
 def place(dataset: Dataset, order: Order) -> Path:
-    """The folder of an export for which none is named: one for each decision, trainer and model, in the data set's own.
+    """The folder of an export for which none is named: one in the dataset for each decision, trainer, model and split.
 
     Raises:
         DatasetError: no decision can have that name, or the data set is not on this machine, where trainers look.
@@ -154,7 +180,10 @@ def place(dataset: Dataset, order: Order) -> Path:
         command = shlex.join(["clipmill", "export", str(dataset), "--decision", order.decision, "--for", order.trainer])
         raise DatasetError(f"{dataset} is not a folder of this machine; where you train, run: {command} -o FOLDER")
     model = model_of(order)
-    return dataset.storage.local(f"exports/{order.decision}/{order.trainer}-{model.name if model else 'as-cut'}")
+    name = f"{order.trainer}-{model.name if model else 'as-cut'}"
+    if order.split != TRAIN:
+        name += f"-{check_name(order.split)}"
+    return dataset.storage.local(f"exports/{order.decision}/{name}")
 
 
 def _trainer(order: Order) -> Trainer:

@@ -7,13 +7,14 @@
     FOLDER/.clipmill.json                     what the export has written
 
 The record comes before the clips, so that whatever stops the work, the next run knows which files are the export's: it
-writes what is missing, and removes what the decision no longer keeps. Nothing else in the folder is touched, nor is a
-caption that a person has changed: see `_folder_edits.py`.
+writes what is missing, and removes what the decision no longer keeps. Nothing else is touched but a trainer's cache of
+such a file, nor is a caption that a person has changed: see `_folder_edits.py`.
 """
 
 import csv
 import io
 import json
+import re
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -54,6 +55,7 @@ from workers.tasks import each, threads
 from workers.watchdog import Limits
 
 _RECORD = ".clipmill.json"
+_CACHES = ("cache", ".precomputed")
 
 
 @dataclass
@@ -73,6 +75,9 @@ class Record:
     """The `Sizing` of its clips; empty if they are copies."""
     lengths: list[int] = field(default_factory=list)
     """Those that its pieces were chosen from."""
+    split: str = ""
+    made_from: dict[str, str] = field(default_factory=dict)
+    """Of the last export, once that is finished: see `curation.dataset.made_from`."""
 
     @property
     def buckets(self) -> list[Bucket]:
@@ -169,6 +174,7 @@ def _write(
 ) -> Written:
     pieces = PieceCaptions(plan, record.files)
     pieces.load()  # so that an export without its captioner fails before it encodes anything
+    record.split, record.made_from = plan.split, {}
     record.sizing = str(plan.sizing or "")
     record.lengths = list(plan.lengths)
     owner, done = Owner(dataset), Written(left_out=list(plan.left_out))
@@ -220,6 +226,10 @@ def _write(
     done.there, done.written = len(here), len(present - here)
     done.captions_restored = sum("caption" in record.files[name] and out.text(f"{name}.txt") is None for name in here)
     done.captions_kept = out.storage.each(caption, present).count(False)
+    recaptioned = {
+        name for name in here & before.keys() if before[name].get("caption") != record.files[name].get("caption")
+    }
+    _delete_cached(out, leaving | plan.deleted.keys() | recaptioned)
     _save(out, record)
     in_use = {(clip_id_of(name), text) for name, text in out.captions(sorted(present)).items()}
     done.removed = len(leaving.intersection(out.clips({name.partition("/")[0] for name in leaving})))
@@ -236,6 +246,7 @@ def _write(
     _configure(out, record, trainer, plan, done)
     listed = record.files.keys() - plan.deleted.keys()
     write_input_columns(out, dataset, {name: wanted[name].row["clip_id"] for name in present}, listed)
+    record.made_from = plan.made_from
     _save(out, record)
     return done
 
@@ -313,6 +324,15 @@ def _remove(out: Destination, name: str, file: Mapping[str, str], in_use: set[tu
     caption = out.text(f"{name}.txt")
     if caption is not None and (mark(caption.strip()) == file.get("caption") or (clip_id_of(name), caption) in in_use):
         out.remove(f"{name}.txt")
+
+
+def _delete_cached(out: Destination, names: set[str]) -> None:
+    """Delete what a trainer has encoded of these files. musubi-tuner and LTX train on their caches alone."""
+    stems = {name.partition("/")[2] for name in names}
+    for folder in _CACHES if stems else ():
+        for path in out.storage.files_below(folder):
+            if re.split("[_.]", path.rpartition("/")[2])[0] in stems:
+                out.remove(path)
 
 
 def _configure(out: Destination, record: Record, trainer: Trainer, plan: ExportPlan, done: Written) -> None:

@@ -26,6 +26,8 @@ RELEASES = {
 }
 _READERS = {"readers": Release(("torchcodec==1.0.0", "torch==2.13.0", "decord==0.6.0"), "2027-01-01")}
 """The libraries with which most trainers decode their clips."""
+MUSUBI_TUNER = os.environ.get("MUSUBI_TUNER_VENV")
+"""musubi-tuner is on no package index, so its test needs an environment that has it already."""
 PYTHON = "3.12"  # SimpleTuner's oldest
 FOLDER = Path(sys.prefix, "trainers")
 PROGRAMS = Path(__file__).with_name("programs")
@@ -61,12 +63,13 @@ def install(trainer: str) -> Path:
 
 def run(trainer: str, folder: Path, *command: object) -> None:
     """Run a command of the trainer's environment in `folder`, which is also its home and holds its log."""
+    environment = MUSUBI_TUNER if trainer == "musubi-tuner" else install(trainer)
     variables = NO_TELEMETRY | {
         "CUDA_VISIBLE_DEVICES": "",
         "HOME": str(folder),
         "LANG": "C.UTF-8",
         "OMP_NUM_THREADS": "1",
-        "PATH": f"{install(trainer)}/bin:{os.environ['PATH']}",
+        "PATH": f"{environment}/bin:{os.environ['PATH']}",
         "PYTHONPATH": str(PROGRAMS),
     }
     log = folder / "trainer.log"

@@ -1,23 +1,31 @@
 """Other people's trainers read our exports as we meant them, and train on them."""
 
 import csv
+import io
 import json
 import shutil
 import subprocess
+import tarfile
+import time
 from pathlib import Path
 from typing import NamedTuple
 
 import av
 import numpy as np
 import pytest
+from fastapi import FastAPI
+from safetensors import safe_open
 from safetensors.torch import load_file
+from starlette.testclient import TestClient
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
+from pipelines.dashboard.common.registry import Registry
+from pipelines.dashboard.export.routes import export_routes
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.run import Order, export_for
 from tests.media.packaged import film
-from tests.outside_trainers.environments import PROGRAMS, RELEASES, run
+from tests.outside_trainers.environments import MUSUBI_TUNER, PROGRAMS, RELEASES, run
 from tests.outside_trainers.programs import samples
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
@@ -125,5 +133,45 @@ def test_a_trainer_trains_a_lora_of_a_tiny_wan(dataset, tmp_path, trainer):
     start("train", order, export, tmp_path)
     saved = [load_file(path) for path in (tmp_path / "output").rglob("*.safetensors")]
     began_as_zeros = [weight for weights in saved for name, weight in weights.items() if "lora_B" in name]
+    assert began_as_zeros
+    assert all(weight.isfinite().all() and weight.any() for weight in began_as_zeros)
+
+
+def downloaded(root, choices):
+    """Write an export as the page does, and return its archive."""
+    app = FastAPI()
+    app.include_router(export_routes(Registry([str(root)]), "", ""))
+    page = TestClient(app, f"http://testserver/d/{root.name}/export")
+    page.post("write", params=choices, json={"key": page.get("plan", params=choices).json()["key"]})
+    while "running" in page.get("write").json():
+        time.sleep(0.1)
+    return io.BytesIO(page.get("archive", params=choices).raise_for_status().content)
+
+
+@pytest.mark.skipif(not MUSUBI_TUNER, reason="MUSUBI_TUNER_VENV names no environment with musubi-tuner")
+def test_musubi_tuner_trains_on_the_reviewed_clips_of_a_downloaded_archive(dataset, tmp_path):
+    root, home = shutil.copytree(str(dataset), tmp_path / "out"), tmp_path / "home"
+    choices = {"trainer": "musubi-tuner", "model": "wan", "trigger": "ohwx", "size": "96x64", "frames": "17"}
+    downloaded(root, choices)
+    clips = clipmill.open(root, "default")
+    dropped, *kept = (clip.clip_id for clip in clips)
+    clips.where(f"clip_id={dropped}").drop()
+    clips.set_captions(dict.fromkeys(kept, "a reviewed rabbit"))
+    with tarfile.open(fileobj=downloaded(root, choices)) as archive:
+        archive.extractall(home)
+    shutil.rmtree(root)
+
+    (export,) = home.iterdir()
+    run("musubi-tuner", home, "python", PROGRAMS / "run_musubi_tuner.py", f"{export.name}/dataset.toml")
+    captions = {}
+    for path in export.glob("cache/*/*_te.safetensors"):
+        with safe_open(path, "pt") as file:
+            captions[path.name.partition("_")[0]] = file.metadata()["caption1"]
+    assert captions == {path.stem: "ohwx, a reviewed rabbit" for path in export.glob("*/*.mp4")}
+    assert {name.partition("-")[0] for name in captions} == set(kept)
+    with safe_open(home / "output/lora.safetensors", "pt") as lora:
+        assert int(lora.metadata()["ss_steps"]) == len(captions)
+        names = lora.keys()
+        began_as_zeros = [lora.get_tensor(name) for name in names if "lora_up" in name]
     assert began_as_zeros
     assert all(weight.isfinite().all() and weight.any() for weight in began_as_zeros)

@@ -11,12 +11,14 @@ import numpy as np
 import pytest
 
 import clipmill
+from pipelines.catalog.dataset import Dataset
+from pipelines.export.shards.update import update
 from pipelines.job.saved_rules import filters_in
 from tests.model.training.training_shards import encode
 from tests.pipelines.job.in_process import in_process
 from tests.stored.answers import approximately, of_dataset, of_shards, of_trainer_folder, run
 from tests.stored.make_datasets import EXPORTS, JOBS, SHARDS, TRAINER_FOLDERS, pan
-from tests.stored.stored import HERE, unpacked
+from tests.stored.stored import ARCHIVES, HERE, unpacked
 
 
 @pytest.fixture(params=sorted(HERE.glob("exports/*.tar.xz")), ids=lambda archive: archive.name.partition(".")[0])
@@ -64,6 +66,34 @@ def test_the_same_commands_change_no_verdict_and_no_byte_of_an_export(place: Pat
         assert of_dataset(place / name) == approximately(answers[name])
     now = exported_bytes(place)
     assert [path for path in before.keys() | now.keys() if before.get(path) != now.get(path)] == []
+
+
+def samples_of(export: Path) -> dict[str, bytes]:
+    """Return the videos and captions, by split and name."""
+    found = {}
+    for path in export.rglob("*.tar"):
+        with tarfile.open(path) as tar:
+            members = (each for each in tar if not each.name.endswith(".json"))
+            found |= {f"{path.parent.name}/{each.name}": tar.extractfile(each).read() for each in members}
+    return found
+
+
+@pytest.mark.parametrize(
+    "archive",
+    [HERE / "exports/3bdbaa6.tar.xz", *(pytest.param(each, marks=pytest.mark.long) for each in ARCHIVES)],
+    ids=lambda archive: str(archive.relative_to(HERE)).partition(".")[0],
+)
+def test_a_new_run_updates_the_stale_exports_of_a_release_and_no_others(archive: Path, tmp_path: Path) -> None:
+    with unpacked(archive) as place, in_process():
+        for number, export in enumerate(sorted(place.glob("*/shards/*"))):
+            root, before = export.parents[1], samples_of(export)
+            tars = {path: path.read_bytes() for path in export.rglob("*.tar")}
+            other = shutil.copytree(root, tmp_path / str(number))
+            run("export", other, "--decision", export.name)
+            wanted = samples_of(other / "shards" / export.name)
+            update(Dataset(root), export.name)
+            assert samples_of(export) == wanted, export
+            assert before != wanted or tars == {path: path.read_bytes() for path in export.rglob("*.tar")}, export
 
 
 def test_a_dataset_without_a_preset_still_keeps_every_clip_when_it_grows(place: Path, answers: dict[str, Any]) -> None:

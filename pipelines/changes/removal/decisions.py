@@ -1,6 +1,5 @@
 """Take clips out of decisions, sets and reports. What a decision says of the other clips stays as it is."""
 
-import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
@@ -10,7 +9,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.segment import parquet_bytes
-from curation.rules.rules import DECISION_NAME, RulesError
+from curation.rules.rules import RulesError
 from curation.storage.arrow_memory import arrow_file
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import (
@@ -63,15 +62,6 @@ def _drop_clips(dataset: Dataset, record: dict[str, Any], seconds: Mapping[str, 
         replace_rows(dataset, record, doomed)
     else:
         copy_record(dataset, record["name"])  # an interrupted removal may have left none
-
-
-def reported(dataset: Dataset) -> str | None:
-    """The decision that report.html shows."""
-    try:
-        found = re.search(rf"<title>.* · ({DECISION_NAME}) · ", dataset.storage.read("report.html").decode())
-    except (FileNotFoundError, UnicodeDecodeError):
-        return None
-    return found[1] if found else None
 
 
 def refresh(dataset: Dataset, shown: str | None, show: Show) -> None:

@@ -21,7 +21,6 @@ from pipelines.catalog.outputs import revoke_outputs
 from pipelines.catalog.tables.unfinished import JOB, MERGE
 from pipelines.catalog.transaction import transaction
 from pipelines.changes.own_media import copying_media
-from pipelines.changes.removal import decisions
 from pipelines.changes.removal._takedown import Takedown
 from pipelines.changes.removal.media import Show
 from pipelines.changes.removal.parts import JOURNAL, follow_parts, parts_holding, stranded_clips, uris_of
@@ -30,6 +29,7 @@ from pipelines.changes.removal.plan import Deletion, Planner, Removal, plan_remo
 from pipelines.choices.clip_changes import changing
 from pipelines.errors import Refused
 from pipelines.inputs.removed import Removed, add_removed
+from pipelines.report.following import reported
 from pipelines.store.commit import compact
 from pipelines.store.dependents import dependents
 
@@ -132,7 +132,7 @@ def _begin(dataset: Dataset, planner: Planner, uris: Sequence[str], show: Show, 
         _copy_stranded(dataset, plan, show)
         journal = {"videos": plan.videos, "seconds": plan.seconds, "media": plan.media, "parts": in_parts}
         journal["exports"] = sorted({folder.split("/")[1] for folder in plan.deletion.shards})
-        dataset.storage.write(JOURNAL, json.dumps(journal | {"report": decisions.reported(dataset)}).encode())
+        dataset.storage.write(JOURNAL, json.dumps(journal | {"report": reported(dataset)[0]}).encode())
     return plan.deletion
 
 

@@ -15,6 +15,7 @@ from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.common.notices import read_job
 from pipelines.dashboard.common.page import background, fault
+from pipelines.export.shards.update import recorded_limits
 from pipelines.export.shards.write import Exported, export
 
 log = logging.getLogger("clipmill.export")
@@ -118,8 +119,12 @@ class Export:
         if not lock.acquire(blocking=False):
             raise DatasetError(f"the shards of {self.name} are being written from another page; wait for that")
         try:
+            limits = recorded_limits(self.dataset, self.name)
             with showing(self._note_step):
-                return export(self.dataset, self.name, codec=self._codec, header_crop=self._header_crop, show=self.note)
+                return export(
+                    self.dataset, self.name, shard_bytes=limits.bytes, shard_clips=limits.clips, codec=self._codec,
+                    header_crop=self._header_crop, show=self.note,
+                )  # fmt: skip
         finally:
             lock.release()
 

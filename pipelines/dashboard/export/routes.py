@@ -117,7 +117,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         with opened(name) as data:
             try:
                 found = planned(request, data, choices)
-                there = PortableExport(data.dataset, name, found.order, found.folder)
+                there = PortableExport(name, found.order, found.plan, found.folder)
             except NoCaptions:
                 return {"summary": part("no_captions", name, choices.decision)}
             except TooLarge as error:
@@ -141,7 +141,8 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             "size": "x".join(map(str, found.plan.sizing.size)) if found.plan.sizing else "",
             "hasSplits": found.has_splits,
             "folder": str(found.folder),
-            "isWritten": there.holds({file.name: file.caption for file in found.files.values()}, found.plan.deleted),
+            "isWritten": not there.stale,
+            "stale": there.stale if there.is_begun else "",
             "afterUnpacking": there.next_step,
             "command": command(found.dataset, found.order, found.folder, found.plan.template is not None),
         }
@@ -169,10 +170,9 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         if name in writings and writings[name].is_running:
             raise HTTPException(409, "an export of this dataset is being written; wait for it")
         with opened(name) as data:
-            order = choices.order()
-            folder = choices.destination(data.dataset, order, any_folder(request))
-            export = PortableExport(data.dataset, name, order, folder)
-            return tar_of(Storage(folder), export.name, *export.files())
+            found = planned(request, data, choices)
+            export = PortableExport(name, found.order, found.plan, found.folder)
+            return tar_of(Storage(found.folder), export.name, *export.files())
 
     @router.post("/drop")
     def drop(request: Request, name: str, choices: Form, asked: _Drop) -> dict[str, Any]:
@@ -245,7 +245,7 @@ class Writing(Task):
         folder = self._preview.folder
         sentences = [f"{folder} holds {_files(written.written + written.there)} of this dataset."]
         if written.removed:
-            sentences.append(f"Removed {_files(written.removed)} of the earlier export: delete the trainer's cache.")
+            sentences.append(f"Removed {_files(written.removed)} of the earlier export.")
         if unread := len(written.left_out) - len(self._preview.plan.left_out):
             sentences.append(f"{clip_count(unread)} could not be read: see left-out.csv.")
         if written.uncaptioned:

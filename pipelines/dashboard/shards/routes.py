@@ -66,6 +66,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
     @router.get("")
     def page(request: Request, name: str) -> HTMLResponse:
         settings = {"link": f"{base}/d/{name}", "mayChange": request.scope.get("may_change", True)}
+        settings["hasUnsavedRules"] = "rules" in request.query_params
         template = figures.environment().get_template("dashboard/shards/page.html.j2")
         around = {
             "head": head(base),
@@ -79,7 +80,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
         link = f"{base}/d/{name}"
         with opened(name) as data:
             data.refresh()
-            rows = export_rows(data.dataset, data.snapshot.edits.refresh().changes)
+            rows = export_rows(data.dataset)
             outdated = {row.name: outdated_notice(data, row.record, link) for row in rows}
         listed = runs.listed()
         by_place = {real_place(run.output): run_name for run_name, run in listed.items()}
@@ -110,7 +111,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
             if view.recorded is None or not view.recorded["clips"]["kept"]:
                 way_out = "Wait for the job, or save filters that keep some on the page Decide."
                 raise HTTPException(409, f"No clip is kept yet. {way_out}")
-            rows = export_rows(data.dataset, data.snapshot.edits.refresh().changes)
+            rows = export_rows(data.dataset)
             row = next(each for each in rows if each.name == view.saved)
             held_out, videos = proposal(data, view)
         return {
@@ -118,7 +119,6 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
             "decision": row.name,
             "state": row.state,
             "why": public(row.why),
-            "isComplete": row.is_complete,
             "isWriting": name in tasks and tasks[name].is_running,
             "heldOut": held_out,
             "videos": videos,
@@ -127,11 +127,14 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
 
     @router.get("/archive")
     def archive(name: str, export: str) -> Response:
-        """The newest version."""
+        """The newest version, if it is current."""
         with opened(name) as data:
             versions = Versions(data.dataset.storage, check_name(export))
             if versions.newest() is None:
                 raise HTTPException(409, f"the shards of {export} are not written to their end; write them first")
+            row = next(each for each in export_rows(data.dataset) if each.name == export)
+            if not row.is_usable:
+                raise HTTPException(409, f"write the shards of {export} again first. {public(row.why)}")
             storage = Storage(data.dataset.storage.url(versions.export))
             return tar_of(storage, f"{name}-{export}", all_files(storage))
 

@@ -12,7 +12,14 @@ from typing import Any
 
 import pyarrow.parquet as pq
 
-from curation.dataset.made_from import UNFINISHED, export_record, made_from, record_export, why_export_is_stale
+from curation.dataset.made_from import (
+    UNFINISHED,
+    UNRECORDED,
+    export_record,
+    made_from,
+    record_export,
+    why_export_is_stale,
+)
 from curation.dataset.shard_listing import INDEX, TAR, Listing
 from curation.dataset.versions import Versions
 from curation.plural import plural
@@ -45,9 +52,11 @@ def why_shards_differ(dataset: Dataset, name: str) -> str:
     open_for_reading(dataset, settled=True)
     versions = Versions(dataset.storage, name)
     why = why_export_is_stale(versions)
-    if why in ("", UNFINISHED) or not _has_its_samples(dataset, name, versions.listing()):
+    if why in ("", UNFINISHED):
         return why
-    return ""
+    if _has_its_samples(dataset, name, versions.listing()):
+        return ""
+    return "its samples are not those of the decision" if why == UNRECORDED else why
 
 
 def update(dataset: Dataset, name: str, show: Callable[[Exported], None] = lambda done: None) -> dict[str, Any] | None:
@@ -63,7 +72,7 @@ def update(dataset: Dataset, name: str, show: Callable[[Exported], None] = lambd
     if not why_export_is_stale(versions):
         return None
     state, version = made_from(dataset.storage, name), versions.newest()
-    limits = ShardLimits(**export_record(versions).get("limits", {}))
+    limits = recorded_limits(dataset, name)
     if not why_shards_differ(dataset, name):
         if version and made_from(dataset.storage, name) == state:
             with suppress(OSError):  # it only saves the next comparison
@@ -79,6 +88,11 @@ def update(dataset: Dataset, name: str, show: Callable[[Exported], None] = lambd
 
     with as_listed():
         return as_owner_of_export(dataset.storage, name, write, wait=True)
+
+
+def recorded_limits(dataset: Dataset, name: str) -> ShardLimits:
+    """Return the limits with which the shards were last written, or the defaults."""
+    return ShardLimits(**export_record(Versions(dataset.storage, name)).get("limits", {}))
 
 
 def _has_its_samples(dataset: Dataset, name: str, listing: Listing) -> bool:

@@ -9,10 +9,10 @@ const shards = `/d/${document.getElementById("run").dataset.dataset}/shards`;
 
 export const readiness = decision => ask("GET", `${shards}/readiness?${new URLSearchParams({decision})}`);
 
-// Returns whether a run can use the shards as they are. Who may not change the dataset takes those that are there.
+// Returns whether a run can use the shards as they are.
 export function offerPreparing(found) {
   const splits = found?.mayChange && found.heldOut > 0;
-  const isReady = !found || (found.mayChange ? found.state === "current" && !(splits && holdOut.checked) : found.isComplete);
+  const isReady = !found || (found.state === "current" && !(splits && holdOut.checked));
   box.hidden = !found || (found.state === "current" && !splits);
   if (box.hidden) return true;
   const why = found.state === "current" ? "" : `A run reads the clips from shards, which are ${found.why ? "not up to date" : "not written yet"}. ${found.why}`;

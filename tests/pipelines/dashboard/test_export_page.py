@@ -7,6 +7,7 @@ import json
 import re
 import shlex
 import tarfile
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,6 +30,7 @@ from pipelines.dashboard.common.registry import Registry
 from pipelines.dashboard.export import _preview
 from pipelines.dashboard.export.routes import export_routes
 from pipelines.trainers.formats.all import TRAINERS
+from pipelines.trainers.run import export_plan
 from tests.pipelines.dashboard.pages import WAIT_MS, serving_app, watched
 from tests.pipelines.export.long_clips import long_dataset
 
@@ -246,7 +248,83 @@ def test_only_an_export_that_is_whole_and_allowed_is_downloaded(http: TestClient
     assert not http.get("plan", params=choices | {"trigger": "ohwx"}).json()["isWritten"]
     clip_id = min(dataset.glob("exports/*/*/*/*.mp4")).name.partition("-")[0]
     (dataset / "removed.jsonl").write_text(json.dumps({"clip_ids": [clip_id]}))
-    assert "was taken down" in http.get("archive", params=choices).text
+    assert "added, removed or scored since; write it first" in http.get("archive", params=choices).text
+
+
+def downloaded(page: Page) -> dict[str, str]:
+    """The captions in the archive, by the name of their video."""
+    with page.expect_download() as started:
+        page.get_by_role("link", name="Download").click()
+    with tarfile.open(started.value.path()) as tar:
+        texts = {each.name.partition("/")[2]: each for each in tar if each.name.endswith(".txt")}
+        return {name.removesuffix(".txt"): tar.extractfile(each).read().decode() for name, each in texts.items()}
+
+
+def shown_captions(page: Page) -> dict[str, str]:
+    pieces = page.locator(".piece").all()
+    return {piece.get_attribute("data-file"): piece.locator(".text").inner_text() for piece in pieces}
+
+
+def choose_small_pieces(page: Page) -> None:
+    page.get_by_role("textbox", name="Frames").fill("33")
+    page.get_by_role("textbox", name="Size").fill("128x64")
+    expect(page.locator(".piece .format").first).to_contain_text(re.compile(r"×(64|48|32), 33 frames"))
+    expect(page.locator("#write")).to_be_enabled()
+
+
+@pytest.mark.parametrize("change", ["drop", "trigger"])
+def test_what_changes_during_the_writing_is_not_downloaded(page: Page, monkeypatch, change: str) -> None:
+    def held_up(*arguments):
+        may_write.wait(60)
+        return export_plan(*arguments)
+
+    may_write = threading.Event()
+    monkeypatch.setattr("pipelines.dashboard.export.routes.export_plan", held_up)
+    choose_small_pieces(page)
+    before = shown_captions(page)
+    page.locator("#write").click()
+    expect(page.locator("#writing")).to_be_visible()
+    if change == "drop":
+        page.get_by_role("button", name="Drop").first.click()
+        expect(page.locator(".piece")).to_have_count(len(before) - 1)
+    else:
+        page.get_by_role("textbox", name="Trigger word").fill("ohwx")
+        expect(page.locator(".piece .text").first).to_contain_text("ohwx")
+    may_write.set()
+    expect(page.locator("#stale")).to_contain_text("is not what this page shows")
+    expect(page.locator("#download")).to_be_hidden()
+    expect(page.get_by_text("Next:")).to_be_hidden()
+    write(page)
+    assert downloaded(page) == shown_captions(page) != before
+
+
+def test_a_change_in_another_tab_stops_the_download(page: Page, dataset: Path) -> None:
+    choose_small_pieces(page)
+    write(page)
+    link = page.get_by_role("link", name="Download")
+    expect(link).to_be_visible()
+    clips = clipmill.open(dataset)
+    clips.set_captions({clip.clip_id: "a corrected caption" for clip in clips})
+    link.click()
+    expect(page.locator("#toast")).to_contain_text("Nothing was downloaded")
+    expect(page.locator("#stale")).to_contain_text("clips were edited since")
+
+
+def test_each_split_has_its_own_folder_and_download(page: Page, dataset: Path) -> None:
+    clips = clipmill.open(dataset)
+    clips.set_captions({clip.clip_id: "a pattern" for clip in clips})
+    clips.decide({"validation_split": {"videos": 1}})
+    page.reload()
+    choose_small_pieces(page)
+    write(page)
+    train = downloaded(page)
+    page.get_by_text("More options").click()
+    page.get_by_label("Split").select_option("validation")
+    expect(page.locator("#download")).to_be_hidden()
+    write(page)
+    assert downloaded(page).keys().isdisjoint(train)
+    page.get_by_label("Split").select_option("train")
+    assert downloaded(page) == train
 
 
 def test_among_many_clips_edit_opens_those_of_one_video(http: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,7 +19,6 @@ from playwright.sync_api import expect
 import clipmill
 from curation.dataset.versions import Hold, Versions
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.verdicts.stale import stale_words
 from pipelines.dashboard.common import task
 from pipelines.dashboard.common.files import routes
@@ -65,7 +64,7 @@ def address(folder: Path, run: Path) -> Iterator[str]:
 
 
 def state(root: Path) -> tuple[str, str]:
-    (row,) = export_rows(Dataset(root), Edits(Dataset(root)).refresh().changes)
+    (row,) = export_rows(Dataset(root))
     return row.state, row.why
 
 
@@ -141,16 +140,17 @@ def test_an_export_is_behind_whatever_has_changed_in_its_decision(out):
     export(str(out), "default")
     assert state(out) == ("current", "")
     decide(str(out), {"clip_id": {"not_matches": [second.clip_id]}}, "default")
-    assert state(out) == ("behind", "The decision has replaced 1 clip of these shards by others.")
+    assert state(out) == ("behind", "The decision has changed since.")
     decide(str(out), ALL, "default")
-    assert state(out) == ("behind", "The decision keeps 12 clips now, and kept 11 when it was written.")
+    assert state(out) == ("behind", "The decision has changed since.")
     export(str(out), "default")
     decide(str(out), ALL, "default")
     assert state(out) == ("current", "")
     clipmill.open(out).set_captions({first.clip_id: "a dog"})
-    assert state(out)[0] == "maybe behind"
+    assert state(out) == ("behind", "Clips were edited since.")
+    export(str(out), "default")
     decide(str(out), ALL | {"validation_split": {"fraction": "30%"}}, "default")
-    assert state(out) == ("behind", "The decision's validation split has changed.")
+    assert state(out) == ("behind", "The decision has changed since.")
     (out / "shards/default/index.json").unlink()
     assert state(out)[0] == "unfinished"
     export(str(out), "default")
@@ -158,13 +158,39 @@ def test_an_export_is_behind_whatever_has_changed_in_its_decision(out):
     assert state(out)[0] == "no decision"
 
 
-def test_shards_may_be_behind_scores_that_came_later_until_they_are_written_again(out):
+def test_shards_are_behind_a_new_column_but_not_behind_a_touched_file(out):
     export(str(out), "default")
-    time.sleep(0.05)  # a file's time advances in ticks
     next(out.glob("clips/*.parquet")).touch()
-    assert state(out) == ("maybe behind", "The clips were scored since, so captions or scores may differ.")
+    assert state(out) == ("current", "")
+    clips = clipmill.open(out)
+    clips.join({"clip_id": [clips[0].clip_id], "stars": [3]})
+    assert state(out) == ("behind", "Clips were added, removed or scored since.")
     export(str(out), "default")
     assert state(out) == ("current", "")
+
+
+def test_shards_are_current_after_a_takedown(out):
+    export(str(out), "default")
+    clipmill.remove(out, clipmill.open(out)[0].source_uri)
+    assert state(out) == ("current", "")
+
+
+def test_shards_that_went_stale_behind_the_page_are_not_downloaded(laptop, address, out):
+    export(str(out), "default", shard_clips=5)
+    laptop.goto(f"{address}/d/{out.name}/shards")
+    download = laptop.get_by_role("link", name="Download")
+    expect(download).to_be_visible()
+    dropped = clipmill.open(out)[:1]
+    dropped.drop()
+    assert httpx.get(f"{address}{download.get_attribute('href')}").status_code == 409
+    download.click()
+    expect(laptop.locator("#outcome")).to_contain_text("Nothing was downloaded")
+    expect(download).to_have_count(0)
+    laptop.get_by_role("button", name="Write shards").dblclick()
+    with laptop.expect_download() as started:
+        download.click()
+    assert dropped[0].clip_id.encode() not in Path(started.value.path()).read_bytes()
+    assert len(list(out.glob("shards/default/*.tar"))) == 3, "the page keeps the export's own limits"
 
 
 def test_preparing_a_run_holds_out_a_video_once(address, out):

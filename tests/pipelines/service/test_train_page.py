@@ -7,6 +7,7 @@ import pytest
 import yaml
 from playwright.sync_api import Browser, expect
 
+import clipmill
 from curation.runs.sample_files import IMAGE, START, step_video
 from curation.storage.storage import Storage
 from model.tasks.random_model import tiny_random_model
@@ -34,6 +35,15 @@ def served(tmp_path: Path, nobody: str) -> Iterator[Proxied]:
     arguments = ["serve", tmp_path / "data", "--input", tmp_path / "films", "--address", f"http://{nobody}"]
     with behind_nginx(tmp_path, arguments) as found:
         yield found
+
+
+def test_stale_shards_of_another_owner_start_no_run(served: Proxied, browser: Browser, tmp_path: Path) -> None:
+    storage = Storage(tmp_path / "data/corpus")
+    write_record(storage, read_record(storage, "corpus").but(owner="somebody else"))
+    clipmill.open(storage.root, "default")[:1].drop()
+    with served.logged_in(browser, "/jobs/corpus/train") as page:
+        expect(page.locator("#preparing")).to_contain_text("The decision has changed since. Only the dataset's owner")
+        expect(page.get_by_role("button", name="Start")).to_be_disabled()
 
 
 def test_a_run_is_prepared_started_tried_and_copied(served: Proxied, browser: Browser, tmp_path: Path) -> None:

@@ -97,12 +97,22 @@ function showPlan(tiles) {
   document.body.classList.remove("busy");
 }
 
-// An export that has left out an unreadable clip differs from its plan, so it is offered only right after writing.
 function showDownload() {
-  const isJustWritten = !$("outcome").hidden && !$("outcome").lastElementChild.hidden;
-  $("download").hidden = !shown.key || !(shown.isWritten || isJustWritten);
+  $("download").hidden = !shown.isWritten;
+  $("stale").hidden = !shown.stale || isWriting;
+  $("stale").textContent = `The written export is not what this page shows: ${shown.stale}. Write it again.`;
+  if (shown.stale) $("outcome").lastElementChild.hidden = true;
   $("download").querySelector("a").href = `${SETTINGS.link}/export/archive?${shown.query}`;
   $("download").querySelector("code").textContent = shown.afterUnpacking ?? "";
+}
+
+// The dataset may have changed in another tab since this page was drawn.
+async function downloadArchive(event) {
+  event.preventDefault();
+  const { key } = shown;
+  await refresh();
+  if (shown.key === key && !$("download").hidden) location.assign(event.target.href);
+  else toast("Nothing was downloaded, because the dataset has changed. This page now shows it.", { bad: true });
 }
 
 function addTiles(html) {
@@ -174,7 +184,7 @@ function showOutcome(status) {
 }
 
 async function write() {
-  $("write").disabled = $("outcome").hidden = $("download").hidden = true;
+  $("write").disabled = $("outcome").hidden = $("download").hidden = $("stale").hidden = true;
   try {
     const status = await request("export/write", shown.query, { key: shown.key });
     isWriting = true;
@@ -253,6 +263,7 @@ function start() {
   setSource({ keyOf: (piece) => `${shown.target} ${piece.dataset.file}`, download }); // a file's name says what it holds
   $("more").onclick = () => showMore().catch((error) => (error.status === EXPIRED ? refresh() : complain(error)));
   $("write").onclick = write;
+  $("download").querySelector("a").onclick = downloadArchive;
   $("writing").lastElementChild.onclick = () => request("export/stop", {}, {}).catch(complain);
   $("captioning").lastElementChild.onclick = () => scoring({ action: "stop" }).catch(complain);
   window.onpageshow = ({ persisted }) => {  // back from the editor

@@ -72,8 +72,20 @@ async function act(action, target, hold) {
   }
 }
 
-$("exports").onclick = ({ target }) => {
-  const { action, hold, loss } = target.dataset;
+// The dataset may have changed in another tab since this page was drawn.
+async function download({ href, dataset }) {
+  await list();
+  if (document.querySelector(`[data-version="${dataset.version}"]`)) location.assign(href);
+  else throw new Error("Nothing was downloaded, because the dataset has changed. This page now shows it.");
+}
+
+$("exports").onclick = (event) => {
+  const { target } = event, { action, hold, loss, version } = target.dataset;
+  if (version) {
+    event.preventDefault();
+    download(target).catch(complain);
+  }
+  if (event.detail > 1) return;  // the second of a double click
   if (action === "write" || (action === "release" && confirm(`${loss} Release it?`))) act(action, target, hold);
 };
 $("exports").onsubmit = (event) => {
