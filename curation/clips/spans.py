@@ -4,7 +4,7 @@ A video without spans is one span. Its seconds in are those of its spans.
 """
 
 import hashlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -20,6 +20,7 @@ from curation.errors import CannotDecode
 from curation.fetch.entry import Entry, Span, Time, frame_at, is_timecode
 from curation.fetch.identity import ID_BYTES
 from curation.plural import plural
+from curation.video.damage import smeared_ranges
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
 from curation.video.opening import open_video
@@ -69,6 +70,11 @@ class Spans:
     @property
     def seconds(self) -> float:
         return float(sum(int(self._edges[b] - self._edges[a]) for a, b in self._ranges) * self._info.time_base)
+
+    def seconds_of(self, cuts: Sequence[Cut]) -> float:
+        """How much of the spans these cuts take, which must not overlap."""
+        overlaps = ((max(a, cut.start_frame), min(b, cut.end_frame)) for a, b in self._ranges for cut in cuts)
+        return float(sum(int(self._edges[b] - self._edges[a]) for a, b in overlaps if a < b) * self._info.time_base)
 
     def note(self) -> tuple[str, str] | None:
         """(reason, message) about rows that gave nothing."""
@@ -144,6 +150,15 @@ class Spans:
         return replace(cut, time_s=cut_time_s(self._info, cut.frame + by), **frames)
 
 
+def damage_as_cuts(info: VideoInfo, damaged: Collection[int]) -> list[Cut]:
+    """Return what these damaged frames spoil as transitions, so that the rest of their shots gives clips."""
+    times_s = np.append(info.times_s, info.duration_s)
+    return [
+        Cut(each.stop, float(times_s[each.stop]), "gradual", each.start, each.stop, score=1.0, pass_fps=0.0)
+        for each in smeared_ranges(info, damaged)
+    ]
+
+
 def disjoint(clips: Sequence[ClipSpan]) -> Iterator[list[ClipSpan]]:
     """Clips in order of their starts, as few lists without overlaps: `cut_clips` takes one in a pass."""
     layers: list[list[ClipSpan]] = []
@@ -177,7 +192,7 @@ def in_seconds(info: VideoInfo, entries: Sequence[Entry]) -> list[tuple[float, f
 
     def seconds(time: Time) -> float:
         if not isinstance(time, str):
-            return time
+            return max(0.0, time - info.delay_s)
         frame = frame_at(time, rate_fps)
         if is_timecode(time):
             return (frame - start) / rate_fps

@@ -4,8 +4,8 @@ import re
 from typing import Any, NamedTuple
 
 Time = float | str
-"""Seconds from the video's first frame, or a text that counts frames: a timecode (`00:00:04:12`), a frame number
-(`108f`), or a sum of these and seconds (`108f+2.5`)."""
+"""Seconds as a player shows them, or a text that counts frames from the first: a timecode (`00:00:04:12`), a frame
+number (`108f`), or a sum of these and seconds (`108f+2.5`)."""
 Span = tuple[Time, Time | None]
 """Start and end; None: the video's end."""
 

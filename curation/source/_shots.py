@@ -149,7 +149,7 @@ class _Shots:
             if error.reason != "no_frames" or not self._is_split:
                 raise
             frames.damaged.update(range(part.first, part.stop))  # the other ranges may be whole
-        found.damaged = sorted(number for number in frames.damaged if number in part)
+        found.damaged = sorted(frames.damaged)
         found.sizes = {number: size for number, size in frames.decoded_sizes.items() if number in part}
         found.combed = {number: first for number, first in watch.found().items() if number in part}
         if self._fits_memory(part):

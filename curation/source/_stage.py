@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from curation.clips.plan import Plan, StoredClip, remaining
-from curation.clips.spans import Spans, id_with_spans
+from curation.clips.spans import Spans, damage_as_cuts, id_with_spans
 from curation.cuts import detector, detector_version
-from curation.cuts.cut import Cut, CutDetector
+from curation.cuts.cut import CutDetector
 from curation.cuts.margins import cuts_for_job
 from curation.cuts.paper.detector import cuts_per_pass
 from curation.cuts.ranges import Frames, split, tapered
@@ -36,13 +36,11 @@ from curation.source._settings import MOTION_FPS, SourceSettings
 from curation.source._shots import _Detection, _Shots
 from curation.version import __version__
 from curation.video.combing import with_combed
-from curation.video.info import VideoInfo
 from curation.video.probe import probe
 from curation.video.remarks import remark
 from curation.weights.registry import load
 
 _FIRST_INDEX = 1_000_000  # of a split video's segments, plus the clips before their range: the names sort by time
-_DAMAGED_END_FRAMES = 8  # the last frame in the file may be shown so many before the end
 _CLIPS_COST = 2.0  # of a range's clips and scores, in passes of shot detection; by tests/benchmarks/jobs/speed.py
 
 
@@ -153,7 +151,8 @@ class SourceStage:
             raise Handover
         seconds = f"{planned.seconds_in:.2f} s, {plural(len(shots.found.cuts), 'cut')}"
         why_none = f"no shot of at least {self.settings.min_s:g} s remains (video: {seconds})"
-        row = {"source_uri": source.uri, **source.known, **_outcome(shots.info, planned, made, source.note, why_none)}
+        outcome = _outcome(shots.info, planned, made, source.note, why_none)
+        row = {"source_uri": source.uri, **source.known, **_with_damage(outcome, shots)}
         row |= {MIN_CLIP: self.settings.min_s, "clipmill_version": __version__}
         searched = [found.seconds for each in source.passes for found in each.by_range]
         for spent in (*searched, *(each.seconds for each in made), source.clock.lap()):
@@ -201,9 +200,9 @@ class SourceStage:
         chosen, info, spans, found = self.settings, shots.info, shots.spans, shots.found
         if (planned := source.steps.load("plan", _Planned)) is None:
             cuts = found.cuts
-            if found.candidates is not None and not found.damaged:  # damage looks like a transition
+            if found.candidates is not None:
                 cuts = cuts_for_job(info, cuts, found.candidates, chosen.min_s, chosen.min_confidence)
-            cuts = [*cuts, *_damaged_ends(info, found.damaged)]
+            cuts = [*cuts, *damage_as_cuts(info, found.damaged)]
             speech = SourceSpeech(self._speech, info) if self._speech and info.audio else None
             with source.clock("cuts_s"):
                 plan = spans.plan(cuts, mode=chosen.mode, min_s=chosen.min_s, max_s=chosen.max_s, speech=speech)
@@ -239,13 +238,23 @@ class SourceStage:
         return [made[name] for name in ranges]
 
 
-def _damaged_ends(info: VideoInfo, damaged: Sequence[int]) -> Iterator[Cut]:
-    """A recording that was cut off ends in part of a frame. That is cut out like a fade, and its clip stays."""
-    for end in (*info.breaks, info.frames):
-        last = [number for number in damaged if end - _DAMAGED_END_FRAMES <= number < end]
-        if last:
-            time_s = float(info.times_s[end]) if end < info.frames else info.duration_s
-            yield Cut(int(end), time_s, "gradual", min(last), int(end), score=1.0, pass_fps=0.0, exact_start=True)
+def _with_damage(outcome: dict[str, Any], shots: _Shots) -> dict[str, Any]:
+    """Return a source's outcome with the damage that was cut out as a loss to an error."""
+    if not shots.found.damaged:
+        return outcome
+    cuts = damage_as_cuts(shots.info, shots.found.damaged)
+    lost_s = min(shots.spans.seconds_of(cuts), outcome["lost_transition_s"])
+    if not lost_s:
+        return outcome
+    message = f"{lost_s:.1f} s cut out, damaged at {shots.info.times_s[cuts[0].start_frame]:.1f} s"
+    has_reason = outcome["reason"] not in (None, "no_clips")
+    return outcome | {
+        "status": outcome["status"] if outcome["clips"] or has_reason else "failed",
+        "reason": outcome["reason"] if has_reason else "damaged_frames",
+        "message": "; ".join(filter(None, (outcome["message"], message))),
+        "lost_transition_s": outcome["lost_transition_s"] - lost_s,
+        "lost_error_s": outcome["lost_error_s"] + lost_s,
+    }
 
 
 def _progress(source: _Source, names: list[str], cost: float = 1.0) -> Iterator[StepsFinished]:

@@ -7,6 +7,7 @@ decoding everything, so there is none.
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from itertools import pairwise
 from typing import Any, Literal
 
@@ -22,6 +23,7 @@ from curation.video._format import DECODER_LIMIT
 from curation.video.bitstream.vp9 import without_loop_filter
 from curation.video.color import interpreted
 from curation.video.crop import Cropper
+from curation.video.damage import DamageWatch
 from curation.video.info import VideoInfo
 from curation.video.probe import open_again, packets_of
 
@@ -76,6 +78,7 @@ def decode(
     loop_filter: LoopFilter = True,
     threads: int = 1,
     resume_at: Callable[[], int] | None = None,
+    damaged: set[int] | None = None,
 ) -> Iterator[tuple[int, VideoFrame]]:
     """Decode in one forward pass; yields (frame number, frame) in presentation order.
 
@@ -94,6 +97,7 @@ def decode(
         threads: decoder threads; 0 lets the decoder choose.
         resume_at: asked before every packet for a key frame's number; what is decoded before that one is not wanted
             any more; 0 until then. Lets a caller who has seen enough of a GOP leave the rest.
+        damaged: gets the numbers of the frames that are found to be damaged.
 
     Raises:
         CannotDecode: the file cannot be opened. Damaged packets are passed over.
@@ -106,7 +110,7 @@ def decode(
     with container:
         if stream.codec_context is None:
             raise CannotDecode("unknown_codec", f"{info.path}: no decoder for its video stream")
-        context = open_decoder(info, stream, threads)
+        context = open_decoder(info, stream, threads, finds_damage=damaged is not None)
         levels = np.full(info.frames, SKIPS.index(skip)) if isinstance(skip, str) else skip
         if context.codec.name in _SKIPS_ALIKE:
             by_rank = np.argsort(info.decode_rank)
@@ -115,14 +119,19 @@ def decode(
             context.options = {**context.options, "skip_loop_filter": "all"}
         elif loop_filter == "references" and info.codec == "h264":
             context.options = {**context.options, "skip_loop_filter": "noref"}
-        yield from _feed(info, container, stream, context, ranges, levels, resume_at, bool(loop_filter))
+        watch = DamageWatch(info, numbers, stream.codec_context.extradata, set() if damaged is None else damaged)
+        yield from _feed(info, container, stream, context, ranges, levels, resume_at, bool(loop_filter), watch)
 
 
-def open_decoder(info: VideoInfo, stream: VideoStream, threads: int) -> VideoCodecContext:
+def open_decoder(
+    info: VideoInfo, stream: VideoStream, threads: int, *, finds_damage: bool = False
+) -> VideoCodecContext:
     """The stream's decoder, not yet opened."""
     context: Any = stream.codec_context
     if info.side_alpha and info.codec in _ALPHA_DECODERS:
         context = av.CodecContext.create(_ALPHA_DECODERS[info.codec], "r")
+    elif finds_damage and info.codec == "vp9" and info.pixel_format == "yuv420p":
+        context = av.CodecContext.create("libvpx-vp9", "r")  # FFmpeg's own reports no damage in the image's data
     context.options = {**context.options, **DECODER_LIMIT, **info.decoder_options}
     context.thread_count = threads
     context.thread_type = "AUTO" if threads != 1 else "SLICE"
@@ -146,6 +155,7 @@ def _feed(
     levels: np.ndarray,
     resume_at: Callable[[], int] | None,
     loop_filter: bool,
+    watch: DamageWatch,
 ) -> Iterator[tuple[int, VideoFrame]]:
     number_of = dict(zip(info.pts.tolist(), range(info.frames), strict=True))
     ranks = [*info.decode_rank.tolist(), info.frames]  # the last one: of `resume_at` where nothing more is wanted
@@ -162,14 +172,17 @@ def _feed(
             number = number_of.get(at) if at is not None else None
             if number is not None and number != given:  # else the second of two frames with one time
                 given = number
+                watch.decoded(number, frame)
                 shown = cropped(frame)
                 yield number, shown if shown.is_corrupt else interpreted(shown, info.at_frame(number).color)
 
-    def sent(packet: av.Packet | None) -> list[VideoFrame]:
-        try:
-            return context.decode(_unfiltered(packet) if packet is not None and unfiltered else packet)
-        except av.error.FFmpegError:
-            return []  # a damaged packet; the decoder resumes at the next usable one
+    def sent(packet: av.Packet | None, number: int | None = None) -> list[VideoFrame]:
+        frames = None
+        with suppress(av.error.FFmpegError):  # a damaged packet; the decoder resumes at the next usable one
+            frames = context.decode(_unfiltered(packet) if packet is not None and unfiltered else packet)
+        if packet is not None and number is not None and number != given:
+            watch.sent(number, packet, is_skipped=bool(levels[number]), is_refused=frames is None)
+        return frames or []
 
     at_rank = -1  # of the last packet read
     packets = packets_of(container, stream, times=info.corrected_times)
@@ -192,6 +205,8 @@ def _feed(
                 if number is None:
                     # Before the first frame there is what an edit list hides, its key frame for instance.
                     if active or start == 0 > at_rank:
+                        if not active:
+                            watch.hidden_packet_sent()
                         yield from numbered(sent(packet))
                     continue
                 at_rank = ranks[number]
@@ -201,17 +216,19 @@ def _feed(
                 if active and resume and at_rank < ranks[resume]:  # the first frame need not be the first decoded
                     if not left:
                         context.flush_buffers()
+                        watch.flushed(is_drained=False)
                     left = True
                 elif active:
                     left = False
                     context.skip_frame = skips[number]
-                    yield from numbered(sent(packet))
+                    yield from numbered(sent(packet, number))
                 if at_rank >= stop - 1:
                     break
         except av.error.FFmpegError:
             pass  # the container breaks off here: what was read before it stands
         yield from numbered(sent(None))
         context.flush_buffers()
+        watch.flushed(is_drained=True)
 
 
 def _unfiltered(packet: av.Packet) -> av.Packet:

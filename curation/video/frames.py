@@ -28,7 +28,7 @@ class FilmFrames:
 
     Attributes:
         decoded_frames: frames that came out of the decoder so far.
-        damaged: numbers of those among the wanted ones in which the decoder found errors and made something up.
+        damaged: numbers of those that were found to be damaged; see `smeared_ranges` for all that they spoil.
     """
 
     def __init__(
@@ -263,11 +263,10 @@ class FilmFrames:
             loop_filter=loop_filter,
             threads=self.threads,
             resume_at=resume_at,
+            damaged=self.damaged,
         ):
             self.decoded_frames += 1
             self.decoded_sizes[number] = frame.width, frame.height
-            if frame.is_corrupt and number in numbers:
-                self.damaged.add(number)
             if weaver is not None and found is not None:
                 frame = weaver.push(number, frame, split=bool(found.split[number]))
             for observer in self._observers:

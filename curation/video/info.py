@@ -83,6 +83,7 @@ class VideoInfo:
     crop: Margins | None = None  # what the container hides of each decoded frame
     projection: str | None = None  # of 360° video and the like, where a tag states one
     notes: tuple[Note, ...] = ()  # on the choice of audio and on the crop
+    delay_s: float = 0.0  # the time that a player shows at the first frame: another stream may start earlier
     exact_rate: Fraction | None = None  # that `pts` keep to but for their rounding: see frame_rate.py
 
     @property

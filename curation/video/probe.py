@@ -224,6 +224,7 @@ def _as_played(
     refuse_dolby_vision(info.path, stated.dolby_vision, stream.codec_context.codec_tag, first)
     audio, note = choose_audio(info.path, container, stream.index, info.footage_s, audio_track)
     info = replace(info, audio=audio, projection=stated.projection or info.projection, notes=(note,) if note else ())
+    info = replace(info, delay_s=_delay_s(container, stream))
     # To keep its rows aligned in memory, libav leaves a part of the bitstream's left margin in the frame.
     uncropped_px = max(0, first.width - info.width) if first and info.width == stream.codec_context.width else 0
     decoded = info.width + uncropped_px, info.height
@@ -233,6 +234,12 @@ def _as_played(
     width, height = crop.size_inside(*decoded)
     said = f"its header crops {decoded[0]}x{decoded[1]} to {width}x{height}, so its clips are re-encoded"
     return replace(info, crop=crop, width=width, height=height, notes=(*info.notes, Note("container_crop", said)))
+
+
+def _delay_s(container: av.container.InputContainer, stream: VideoStream) -> float:
+    if stream.start_time is None or stream.time_base is None or container.start_time is None:
+        return 0.0
+    return max(0.0, float(stream.start_time * stream.time_base) - container.start_time / av.time_base)
 
 
 def _with_formats(info: VideoInfo, runs: list[tuple[int, Format]], stated: Color) -> VideoInfo:

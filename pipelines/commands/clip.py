@@ -15,6 +15,7 @@ from curation.clips.clip import MODES, ClipFailure, EncodedClip, Mode
 from curation.clips.cut import cut_clips
 from curation.clips.mark import MARK, has_mark
 from curation.clips.plan import Plan, plan
+from curation.clips.spans import damage_as_cuts
 from curation.cuts import detector
 from curation.cuts.cut import CutDetector
 from curation.errors import CannotDecode
@@ -113,14 +114,18 @@ def _clip(
         if (combed := watch.marked()) is not None:  # it may be telecine, whose cuts lie between fields
             info, frames = combed, FilmFrames(combed, small_short_side_px=_LOOK_SHORT_SIDE_PX)
             cuts = finder.detect(info, frames)
+        damage = damage_as_cuts(info, frames.damaged)
         plans: dict[Mode, Plan] = {
-            each: plan(info, cuts, mode=each, min_s=lengths_s[0], max_s=lengths_s[1]) for each in MODES
+            each: plan(info, [*cuts, *damage], mode=each, min_s=lengths_s[0], max_s=lengths_s[1]) for each in MODES
         }
     except CannotDecode as error:
         bar.print(f"error: {error} [{error.reason}]", error=True)
         return False
     spans, made = plans[mode].spans, list[EncodedClip]()
     well = True
+    for cut in damage:
+        start_s = info.times_s[cut.start_frame]
+        bar.print(f"warning: {file}: damaged from {start_s:.1f} to {cut.time_s:.1f} s; cut out", error=True)
     for number, result in enumerate(cut_clips(info, spans, mode=mode)):
         seen(_CUTS_SHARE + (1 - _CUTS_SHARE) * (number + 1) / len(spans))
         if isinstance(result, EncodedClip):

@@ -16,7 +16,9 @@ from curation.clips.cut import cut_clips
 from curation.clips.plan import plan
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import Segment, write_segment
+from curation.dataset.steps import Steps
 from curation.errors import CannotDecode
+from curation.fetch.entry import Entry
 from curation.fetch.identity import SAMPLE_BYTES, SAMPLES, clip_id, source_id
 from curation.rules.rules import parse_rule
 from curation.source import SourceReport, SourceSettings, SourceStage
@@ -26,6 +28,7 @@ from curation.video.decode import decode
 from curation.video.probe import probe
 from curation.video.remarks import remark
 from tests.bad_media import EXPECTED, damage, write_bad_films
+from tests.curation.footage.footage_videos import ffmpeg
 from tests.media import Shot, film, make_film, render
 from tests.sweeps import with_long
 
@@ -193,16 +196,52 @@ def test_noise_in_the_middle_costs_only_what_it_hits(films: Path) -> None:
     assert row["status"] == "ok" or row["reason"]
 
 
-def test_clips_whose_pictures_are_damaged_are_lost_by_name(tmp_path: Path) -> None:
-    """The decoder hides what bit errors do to H.264, and the clip would play all the same."""
+def test_bit_errors_are_cut_out_and_named(tmp_path: Path) -> None:
+    """The decoder hides what they do to H.264, and the clip would play all the same."""
     path = make_film(tmp_path / "a.mp4", (Shot("bikes.1", 60), Shot("bikes.3", 60), Shot("bunny", 60)), crf=16).path
     assert run(path)[1]["reason"] is None
     damage(path, at_frame=90)
     _, row = run(path)
-    assert (row["status"], row["reason"], row["clips"]) == ("ok", "damaged_frames", 2)
-    assert "damaged at" in row["message"]
+    assert (row["status"], row["reason"]) == ("ok", "damaged_frames")
+    assert "cut out, damaged at" in row["message"]
     assert seconds_close(row)
-    assert row["lost_error_s"] == pytest.approx(60 / 25)
+    assert 0 < row["lost_error_s"] <= 60 / 25 < row["kept_s"] / 2 + 0.1
+
+
+def gray_frames(source: Any) -> np.ndarray:
+    with av.open(source) as container:
+        return np.stack([frame.to_ndarray(format="gray") for frame in container.decode(video=0)]).astype(np.float32)
+
+
+@pytest.mark.parametrize(
+    ("name", "codec"),
+    [
+        ("a.mp4", "libx264 -sc_threshold 0"),
+        ("a.mkv", "libx265 -preset ultrafast -x265-params log-level=none:keyint=25:scenecut=0"),
+        ("a.webm", "libvpx-vp9 -deadline realtime -cpu-used 8 -b:v 600k"),
+        pytest.param("a.mp4", "libsvtav1 -preset 12", marks=pytest.mark.long),
+        ("a.avi", "mpeg4 -q:v 3 -bf 2"),
+        ("a.ts", "mpeg2video -q:v 3 -bf 2"),
+    ],
+)
+@pytest.mark.parametrize("first_s", [0.0, pytest.param(2.4, marks=pytest.mark.long)])
+def test_damage_costs_only_the_frames_up_to_the_next_keyframe(tmp_path, name, codec, first_s) -> None:
+    path = tmp_path / name
+    ffmpeg(f"-i {film('bigbuckbunny.mp4')} -t 5 -an -r 25 -s 256x144 -g 25 -c:v {codec}", path)
+    whole, data = gray_frames(path), bytearray(path.read_bytes())
+    with av.open(path) as container:
+        key = [each for each in container.demux(video=0) if each.is_keyframe][2]
+    at = key.pos + key.size // 3
+    data[at : at + 512] = bytes(512)
+    path.write_bytes(data)
+    stage = SourceStage(SourceSettings(min_s=1.0, motion=False))
+    *segments, report = stage.run_entries(str(path), str(path), [Entry((first_s, None), {})], Steps())
+    assert report.row["reason"] == "damaged_frames"
+    assert seconds_close(report.row)
+    assert report.row["kept_s"] >= (1.9 if first_s else 3.6)
+    for clip in (clip for segment in segments for clip in segment.clips):
+        frames, start = gray_frames(io.BytesIO(bytes(clip.data))), round(25 * clip.row["start_s"])
+        assert np.abs(frames - whole[start : start + len(frames)]).mean(axis=(1, 2)).max() < 3
 
 
 def test_clips_carry_their_rows_and_play(films: Path) -> None:

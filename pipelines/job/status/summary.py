@@ -87,10 +87,10 @@ def already_cut_lines(dataset: Dataset, spec: Spec) -> list[str]:
     is_single = has_no_cut & has_no_spans & (length_s >= spec.clips.min) & (length_s <= spec.clips.max)
     is_divided = (pc.field("lost_transition_s") > 0) | (pc.field("lost_short_s") > 0) | (pc.field("clips") > 1)
     columns = ["status", "duration_s", "hard_cuts", "gradual_cuts", "lost_transition_s", "lost_short_s", "clips"]
-    columns += ["source_id", CONTENT_ID]
+    columns += ["source_id", CONTENT_ID, "lost_error_s"]
     videos = single = divided = 0
     for name in dataset.source_files():
-        rows = dataset.source_part(name, columns).filter(pc.field("status") == "ok")
+        rows = dataset.source_part(name, columns).filter((pc.field("status") == "ok") & (pc.field("lost_error_s") == 0))
         videos += len(rows)
         single += len(rows.filter(is_single))
         divided += len(rows.filter(is_single & is_divided))

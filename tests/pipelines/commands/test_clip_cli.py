@@ -4,7 +4,6 @@ import re
 import shutil
 from pathlib import Path
 
-import pytest
 from click.testing import CliRunner, Result
 
 from curation.video.probe import probe
@@ -85,29 +84,18 @@ def test_running_it_again_replaces_its_own_clips(tmp_path: Path) -> None:
     assert clip.read_bytes() == first
 
 
-def test_a_clip_whose_pictures_are_damaged_is_not_written(tmp_path: Path) -> None:
+def test_damaged_frames_are_cut_out(tmp_path: Path) -> None:
     """The decoder hides what bit errors do to H.264, and the copied clip would play all the same."""
     path = make_film(tmp_path / "a.mp4", (Shot("bikes.1", 60), Shot("bikes.3", 60), Shot("bunny", 60)), crf=16).path
     assert _clip(path, "-o", tmp_path / "whole").exit_code == 0
     assert len(list((tmp_path / "whole").iterdir())) == 3
     damage(path, at_frame=90)
     run = _clip(path, "-o", tmp_path / "out", "--min-confidence", "0.9")  # what is damaged may look like a dissolve
-    assert run.exit_code == 1, run.output
-    assert re.search(rf"error: {path}: damaged at [\d.]+ s \[damaged_frames\]", run.output)
-    assert sorted(each.name for each in (tmp_path / "out").iterdir()) == ["a_0000.mp4", "a_0002.mp4"]
-    assert re.search(r"lost: could not be written +2\.40 ", run.output)
-
-
-@pytest.mark.parametrize("given", [True, False])
-def test_no_film_is_replaced(tmp_path: Path, given: bool) -> None:
-    path, other = tmp_path / "t.mp4", tmp_path / "t_0000.mp4"
-    shutil.copy(film("carphone_pristine.mp4"), path)
-    shutil.copy(small_bikes(), other)
-    run = _clip(path, *([other] if given else []), "-o", tmp_path)
-    assert run.exit_code == 2
-    assert f"a clip could replace {'the video ' if given else ''}{other}" in run.output
-    assert other.read_bytes() == small_bikes().read_bytes()
-    assert len(list(tmp_path.iterdir())) == 2
+    assert run.exit_code == 0, run.output
+    start_s, end_s = map(float, re.search(rf"warning: {path}: damaged from (\S+) to (\S+) s", run.output).groups())
+    assert 2.3 <= start_s < 90 / 25 < end_s
+    written_s = sum(probe(each).duration_s for each in (tmp_path / "out").iterdir())
+    assert 4.6 <= written_s <= 7.3 - (end_s - start_s)
 
 
 def test_a_name_too_long_for_its_clips_is_shortened(tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ from pipelines.errors import Refused
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.spec import Spec
 from pipelines.trainers.run import Order, export_for
+from tests.curation.footage.footage_videos import ffmpeg
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, seconds_close
@@ -164,3 +165,13 @@ def test_a_sidecars_caption_is_compared_with_the_frames(tmp_path: Path, video: P
     assert all(len(each) == 3 for each in dataset.clips()["similarity"].to_pylist())
     assert spec.why_off("similarity")
     assert not with_stored_inputs(spec, dataset).why_off("similarity"), "`clipmill score` can add it later"
+
+
+@pytest.mark.parametrize("suffix", ["mp4", "mkv", "ts"])
+@pytest.mark.parametrize(("video_s", "audio_s", "first"), [(1, 0, 25), (0, 1, 50)])
+def test_seconds_are_those_of_a_player_whichever_stream_starts_first(video, tmp_path, suffix, video_s, audio_s, first):
+    streams = f"-itsoffset {video_s} -i {video} -itsoffset {audio_s} -f lavfi -i sine=d=5"
+    ffmpeg(f"{streams} -map 0:v -map 1:a -c:v copy -c:a mp2", tmp_path / f"a.{suffix}")
+    info = probe(tmp_path / f"a.{suffix}")
+    clips = Spans(info, [Entry((2.0, 4.0), {}), Entry(("125f", "175f"), {})]).plan([], mode="smart", min_s=1, max_s=9)
+    assert [(each.start_frame, each.end_frame) for each in clips.spans] == [(first, first + 50), (125, 175)]
