@@ -85,7 +85,9 @@ def lacking(
         failed = pc.fill_null(pc.match_substring_regex(clips[f"{column}_error"], f"^({'|'.join(FAILURES)})"), False)
         found[column] = ~np.asarray(same) | np.asarray(failed) | (stale or {}).get(column, False)
         for name in found.keys() & measure.inputs:
-            found[column] |= found[name]
+            # Clips that went without the overlay search for lack of OCR keep their other scores when they get it.
+            is_new = wanted[name].model.endswith(WITHOUT_OCR) & np.asarray(pc.is_null(clips[f"{name}_model"]))
+            found[column] |= found[name] & ~is_new
         if measure.model.startswith(AUDIO_LEVELS):  # a user's scorer may have such a name; its values stay
             found[column] &= np.asarray(pc.fill_null(pc.starts_with(clips[f"{column}_model"], AUDIO_LEVELS), True))
     return found
