@@ -39,6 +39,7 @@ from model.training.tools.recipe import (
     _fitted,
     _fitted_frames,
     _missing,
+    _with_clips,
 )
 from model.training.tools.trained_models import loras_at, model_and_loras, record_of, run_of
 
@@ -136,7 +137,7 @@ def fine_tune(
     parse_config(_run_file(stages, usual, head), f"--from {start}")  # refuses what this model cannot learn
     of_model = {"motion": family_class(family).needs_motion, "resample": family_class(family).resamples}
     made.missing += to_export
-    of_clips = f"; the clips are those of the decision {name}" if exports else ""
+    of_clips = f"; the clips are those of the {_with_clips(name, _decisions(Storage(dataset)))}" if exports else ""
     made.notes.append(f"{start} is of the family {family}{of_clips}")
     if not to_export:
         table = SampleTable.open(redirected_data(DataConfig(shards=tuple(shards))).shards)

@@ -139,7 +139,7 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool
         if mini and name not in records:  # its few clips need no further filters
             name = earlier
         data: dict[str, Any] = {"shards": [f"{top}/shards/{name}"]}
-        missing, note = _missing(storage, dataset, name, records), f"stage {part.title}: decision {name}"
+        missing, note = _missing(storage, dataset, name, records), f"stage {part.title}: {_with_clips(name, records)}"
         if not missing:
             exports.append(name)
         elif earlier and (name not in records or not exports):  # whether it needs shards shows after these commands
@@ -183,6 +183,14 @@ def _decisions(storage: Storage) -> dict[str, dict[str, Any]]:
         return {name.removesuffix(".yaml"): read_yaml(storage.read(f"decisions/{name}")) for name in names}
     except ValueError as error:
         raise ConfigError(f"{storage.url('decisions')} holds a file that is not YAML: {error}") from error
+
+
+def _with_clips(name: str, records: Mapping[str, dict[str, Any]]) -> str:
+    """Name a decision, with its number of clips if it exists."""
+    if name not in records:
+        return f"decision {name}"
+    clips = records[name]["clips"]
+    return f"decision {name} ({clips['kept']} of {plural(clips['candidates'], 'clip')})"
 
 
 def _decision_for(part: _Part, records: Mapping[str, dict[str, Any]]) -> str:

@@ -1,6 +1,7 @@
 """`train recipe --from` writes a run that trains, and `sample` takes that run or its checkpoints as its model."""
 
 import json
+import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -174,6 +175,7 @@ def test_what_is_missing_is_named_with_its_commands():
     assert done.exit_code == 1, "without its export, the run file is not fitted and cannot run"
     assert "hf download Wan-AI/Wan2.2-TI2V-5B-Diffusers --local-dir Wan2.2-TI2V-5B-Diffusers" in said
     assert "clipmill export dataset --decision bare" in said
+    assert re.search(r"those of the decision bare \(\d+ of \d+ clips?\)", said)
     export(Path("dataset"), "bare", [(*clip(0, caption_spatial="", caption_temporal="")[:3], "")])
     assert "clipmill score dataset --set models.profile=small" in recipe(*arguments).stderr
     of_svd = recipe("--from", "stabilityai/stable-video-diffusion-img2vid-xt", "--finetune", "bare")
