@@ -340,7 +340,7 @@ def test_wrong_rules_are_one_line_and_exit_code_2(root: Path, tmp_path: Path, te
         (["decide", "{tmp}", "--preset", "paper"], "is not a Clipmill dataset"),
         (
             ["decide", "{root}", "--preset", "nice"],
-            "no preset is called 'nice'; there are: clean, finetune, offline, paper",
+            "no preset is called 'nice'; there are: clean, finetune, none, offline, paper",
         ),
         (["decide", "{root}", "--rules", "{tmp}/none.yaml"], "{tmp}/none.yaml: No such file"),
         (["decide", "{root}", "--preset", "paper", "--name", "a/b"], "'a/b' cannot name a decision"),

@@ -16,7 +16,6 @@ from curation.dataset.segment import Segment, write_segment
 from curation.scoring.finished_clip import FinishedClip
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.changes.join import join
 from pipelines.changes.merging import _clips
@@ -153,7 +152,7 @@ def test_remove_join_and_prune_reach_every_file(root: Path) -> None:
 def never_whole() -> Iterator[None]:
     """In this block, reading a whole table fails."""
     with pytest.MonkeyPatch.context() as patch:
-        for owner, name in ((Dataset, "sources"), (Dataset, "clips"), (Snapshot, "read_table")):
+        for owner, name in ((Dataset, "sources"), (Dataset, "clips")):
             patch.setattr(owner, name, lambda *_, name=name: pytest.fail(f"{name} reads a whole table"))
         yield
 
