@@ -91,10 +91,10 @@ class Archive:
                     raise CannotDecode("too_large", f"{self.uri}: has more than the limit of {MEMBERS} members")
                 yield member
 
-    def read(self, member: Stored) -> bytes:
-        """A small member."""
+    def read(self, member: Stored, most: int | None = None) -> bytes:
+        """A small member, or `most` bytes of any."""
         with self._reading():
-            return self._open(member).read(member.size)
+            return self._open(member).read(min(member.size, most or member.size))
 
     def copy(self, name: str, place: Mapping[str, Any], out: IO[bytes]) -> None:
         """Write a member to a file. `place`: its `offset` and `size` in a tar, which spare the search for it."""

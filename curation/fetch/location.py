@@ -4,6 +4,7 @@ Names of files need not be Unicode, but reports, tables and logs are. A path tha
 a file URL, `file:///films/caf%E9.mp4`, wherever names are kept; any other path stands for itself.
 """
 
+import glob
 import os
 import re
 import unicodedata
@@ -137,18 +138,47 @@ def _configure_gcs() -> None:
 
 
 # ----------------------------------------------------------------------------------------------------------------------
+# Patterns. A folder that exists is no pattern, whatever its name: `Show [2020]/*.mp4` means the videos in that folder.
+
+
+def is_glob(path: str) -> bool:
+    return any(character in path for character in "*?[")
+
+
+def split_at_pattern(fs: fsspec.AbstractFileSystem, path: str) -> tuple[str, str]:
+    """Return the folders at a path's beginning that stand for themselves, with their last slash, and the rest."""
+    folder = ""
+    for step in path.split("/")[:-1]:
+        if is_glob(step) and not fs.isdir(folder + step):
+            break
+        folder += f"{step}/"
+    return folder, path.removeprefix(folder)
+
+
+def escaped(fs: fsspec.AbstractFileSystem, pattern: str) -> str:
+    """Return a pattern for `fs.glob`, in which the names of existing folders match only themselves."""
+    folder, rest = split_at_pattern(fs, pattern)
+    return glob.escape(folder) + rest
+
+
 # WebDataset's notation for many files: `shard-{000..099}.tar` and `{train,test}.tar`.
 
 _BRACES = re.compile(r"\{(\d{1,18})\.\.(\d{1,18})\}|\{([^{},]*(?:,[^{},]*)+)\}")
 
 
 def expand_braces(uri: str) -> Iterator[str]:
-    """Yield the names that a path or URL stands for. A file with braces in its own name stands for itself."""
+    """Yield the names that a path or URL stands for. A file or folder with braces in its name stands for itself."""
     path, mark, query = uri.partition("?") if is_web(uri) else (uri, "", "")
     if not _BRACES.search(path) or (not is_web(uri) and _exists(uri)):
         yield uri
-    else:
-        yield from (each + mark + query for each in _expanded(path))
+        return
+    literal = ""
+    for found in () if is_web(uri) else re.finditer("/", path):
+        if _BRACES.search(path, len(literal), found.start()):
+            if not _exists(path[: found.start()]):
+                break
+            literal = path[: found.end()]
+    yield from (literal + each + mark + query for each in _expanded(path.removeprefix(literal)))
 
 
 def _expanded(text: str) -> Iterator[str]:

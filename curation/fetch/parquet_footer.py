@@ -3,6 +3,7 @@
 DuckDB parses the entries, because a damaged one makes PyArrow's `RowGroupMetaData.column` abort the process.
 """
 
+import glob
 import tempfile
 from collections.abc import Collection
 from typing import NamedTuple
@@ -39,7 +40,7 @@ def column_chunks(footer: pq.FileMetaData, paths: Collection[str]) -> list[Colum
     with tempfile.NamedTemporaryFile() as copy, duckdb.connect(config={"threads": 1}) as connection:
         footer.write_metadata_file(copy.name)
         try:
-            rows = connection.execute(_SIZES, [copy.name, numbers]).fetchall()
+            rows = connection.execute(_SIZES, [glob.escape(copy.name), numbers]).fetchall()
         except duckdb.Error as error:
             raise ValueError("its footer is damaged") from error
     return [ColumnChunk(stored[number], *rest) for number, *rest in rows]

@@ -45,3 +45,8 @@ def is_film(head: bytes) -> bool:
         len(head) > start + 4 * size and all(head[start + k * size] == 0x47 for k in range(5))
         for start, size in _PACKETS
     )
+
+
+def is_animated_webp(head: bytes) -> bool:
+    """Whether a file that begins so is a WebP with the flag for animation."""
+    return head.startswith(b"RIFF") and head[8:16] == b"WEBPVP8X" and len(head) > 20 and bool(head[20] & 2)

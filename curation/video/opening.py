@@ -6,9 +6,12 @@ from typing import Any
 
 import av
 from av.video.stream import VideoStream
+from PIL.Image import DecompressionBombError
 
 from curation.errors import CannotDecode
+from curation.fetch.signature import is_animated_webp
 from curation.video._format import DECODER_LIMIT
+from curation.video.animated_webp import as_video
 
 _FORMATS = (
     "mov mp4 matroska webm avi flv live_flv asf mpeg mpegts mpegvideo ogg mxf gxf nut dv wtv rm swf nsv nuv pva lxf "
@@ -49,8 +52,10 @@ def open_video(
         with file.open("rb") as opened:
             head = opened.read(1024)
         options = {"format_whitelist": _FORMATS} | (_HEADER_ONLY if known else DECODER_LIMIT)
+        absolute = os.path.abspath(path)  # else libav takes what is before a colon for a protocol
         container = av.open(
-            os.path.abspath(path),  # else libav takes what is before a colon for a protocol
+            as_video(absolute) if is_animated_webp(head) else absolute,
+            "r",
             options=options | (_deep_probing(head, probe_bytes) if probe_bytes else {}),
             **_LENIENT_TAGS,
         )
@@ -60,14 +65,16 @@ def open_video(
         raise CannotDecode("unreadable", f"{path}: permission denied") from error
     except IsADirectoryError as error:
         raise CannotDecode("not_a_file", f"{path}: is a folder") from error
-    except (av.error.FFmpegError, OSError) as error:
+    except (av.error.FFmpegError, OSError, EOFError, DecompressionBombError) as error:
         if head.startswith(_LFS_POINTER):
             raise CannotDecode(
                 "not_a_video", f"{path}: a Git LFS pointer; get the video with `git lfs pull`"
             ) from error
         if any(mark in head for mark in _PLAYLISTS):
             raise CannotDecode("playlist", f"{path}: a list of other files; name these instead") from error
-        raise CannotDecode("not_a_video", f"{path}: not readable as a video ({error.strerror or error})") from error
+        raise CannotDecode(
+            "not_a_video", f"{path}: not readable as a video ({getattr(error, 'strerror', None) or error})"
+        ) from error
     films = film_streams(container)
     if index is not None:
         films = [stream for stream in films if stream.index == index]

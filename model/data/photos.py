@@ -16,6 +16,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from curation.fetch.signature import is_animated_webp
 from curation.lists.encodings import encoding_of
 from curation.plural import plural
 from curation.storage.storage import REQUESTS_AT_ONCE
@@ -102,6 +103,8 @@ def _upright_size(url: str) -> tuple[int, int]:
     raw = RetryingFile(InputStorage(url))
     try:
         with io.BufferedReader(raw, _HEADER_BYTES) as file:
+            if is_animated_webp(file.peek()):
+                raise CannotRead("an animated WebP is a video; train on it after `clipmill curate`")
             return upright_size(file)
     except CannotRead as error:
         if raw.has_failed and error.__cause__:  # the store has failed, which must not leave out a sound photo

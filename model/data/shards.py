@@ -36,7 +36,7 @@ from fsspec.implementations.local import LocalFileSystem
 
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.shard_summary import FACTS, facts_of_export, roles
-from curation.fetch.location import expand_braces
+from curation.fetch.location import escaped, expand_braces, is_glob
 from curation.plural import agreeing, plural
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import DESKTOP_FILES
@@ -137,13 +137,13 @@ def _find(storage: InputStorage) -> list[str]:
         return held
 
     def tars() -> list[str]:
-        if _is_glob(path):
-            return _glob(fs, path)
         if _is_folder(fs, path):
-            return _glob(fs, path.rstrip("/") + "/*.tar") or _glob(fs, path.rstrip("/") + "/train/*.tar")
-        return [path] if storage.exists() else []
+            return _tars_in(fs, path.rstrip("/")) or _tars_in(fs, path.rstrip("/") + "/train")
+        if storage.exists():
+            return [path]
+        return fs.glob(escaped(fs, path)) if is_glob(path) else []
 
-    paths = storage.request(tars)
+    paths = [each for each in storage.request(tars) if not os.path.basename(each).startswith(DESKTOP_FILES)]
     if not paths and storage.request(partial(_is_folder, fs, path)) and has_photos(storage):
         paths = [f"{path.rstrip('/')}/"]
     return paths if storage.is_local else list(map(fs.unstrip_protocol, paths))
@@ -167,19 +167,13 @@ def _find_held(url: str) -> list[str]:
     return _find_held(f"{url.rstrip('/')}/*.tar") or _find_held(f"{url.rstrip('/')}/train/*.tar")
 
 
-def _is_glob(path: str) -> bool:
-    return any(c in path for c in "*?[")
-
-
-def _glob(fs: fsspec.AbstractFileSystem, pattern: str) -> list[str]:
+def _tars_in(fs: fsspec.AbstractFileSystem, folder: str) -> list[str]:
     """fsspec asks for the details of every local file, which takes seconds with 100,000 shards."""
-    folder = pattern.removesuffix("/*.tar")
-    if isinstance(fs, LocalFileSystem) and not _is_glob(folder):
-        names = os.listdir(folder) if _is_folder(fs, folder) else []
-        paths = [f"{folder}/{name}" for name in names if name.endswith(".tar")]
-    else:
-        paths = fs.glob(pattern)
-    return [path for path in paths if not os.path.basename(path).startswith(DESKTOP_FILES)]
+    if not _is_folder(fs, folder):
+        return []
+    if isinstance(fs, LocalFileSystem):
+        return [f"{folder}/{name}" for name in os.listdir(folder) if name.endswith(".tar")]
+    return [path for path in fs.ls(folder, detail=False) if path.endswith(".tar")]
 
 
 def open_shard(url: str) -> Shard:

@@ -193,13 +193,13 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
             view = await background(read_view, dataset, request.query_params)
             await background(dataset.bounds, view.rules, view.recorded)
         except (RulesError, DatasetError) as error:
-            html(problem(error, f"{base}/d/{dataset.name}"))
+            html(problem(error, f"{base}/d/{quote(dataset.name)}"))
             return View(Rules())
         return view
 
     async def warn(dataset: OpenDataset, view: View, *, is_judged: bool = False) -> None:
         """Say so if the view's decision is behind the dataset."""
-        link = f"{base}/d/{dataset.name}"
+        link = f"{base}/d/{quote(dataset.name)}"
         if content := await query(partial(outdated_notice, dataset, view.recorded, link, is_judged=is_judged)):
             html(content)
 
@@ -212,7 +212,7 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
     async def home() -> None:
         datasets = list(registry)
         if len(datasets) == 1 and not runs.listed():
-            ui.navigate.to(f"/d/{datasets[0].name}")  # NiceGUI puts what it is mounted under before it
+            ui.navigate.to(f"/d/{quote(datasets[0].name)}")  # NiceGUI puts what it is mounted under before it
             return
         frame(registry, None, "", base)
         with ui.element("div").classes("home"):
@@ -221,7 +221,7 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
                     ui.label(name).style("font-size: 17px; font-weight: 650")
                     ui.label("training run").classes("hint")
             for dataset in datasets:
-                with ui.link(target=f"/d/{dataset.name}").classes("panel"):
+                with ui.link(target=f"/d/{quote(dataset.name)}").classes("panel"):
                     ui.label(dataset.name).style("font-size: 17px; font-weight: 650")
                     try:
                         scores = await background(dataset.refresh)
@@ -237,7 +237,7 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
         if dataset is not None:
             await background(can_mask, dataset.parts)  # else a switch would read it while all other users wait
             for warning in mixed_version_warnings(dataset.parts, dataset.parts.measured, str(dataset.dataset)):
-                advise(warning, f"{base}/d/{name}")
+                advise(warning, f"{base}/d/{quote(name)}")
             page = DecidePage(dataset, await asked(dataset, request), base)
             page.offer_training(registry.train_link)
             await ui.context.client.connected()

@@ -16,8 +16,9 @@ from curation.errors import CannotDecode
 from curation.fetch.frame_folder import sequences
 from curation.fetch.identity import combined
 from curation.fetch.input_policy import Forbidden
-from curation.fetch.location import file_system, is_web, local_path, local_uri
+from curation.fetch.location import escaped, file_system, is_web, local_path, local_uri, split_at_pattern
 from curation.fetch.member import Member, archive_kind, member_of
+from curation.fetch.signature import HEAD_BYTES, is_animated_webp
 from curation.fetch.store_urls import is_below, spellings
 from curation.lists.layout import Video, header_names
 from curation.lists.reader import suffix_of
@@ -41,14 +42,14 @@ _TABLES_OPENED = 5  # in one search, to see whether they hold captions
 
 def globbed(pattern: str) -> list[Found]:
     fs, path = file_system(pattern)
-    entries = fs.glob(path, detail=True).values()
+    entries = fs.glob(escaped(fs, path), detail=True).values()
     return sorted((found_at(fs, entry) for entry in entries if entry["type"] == "file"), key=lambda each: each.uri)
 
 
 def top_of(pattern: str) -> str:
     """The folder that all matches of a glob are below."""
     fs, path = file_system(pattern)
-    return uri_of(fs, re.split(r"[*?[]", path)[0].rpartition("/")[0] or "/")
+    return uri_of(fs, split_at_pattern(fs, path)[0].rstrip("/") or "/")
 
 
 def of_files(pattern: str, files: Sequence[Found], reading: Reading, metadata: Metadata) -> Iterator[Found]:
@@ -93,7 +94,7 @@ def in_folder(
     segments = _segmented.Segments(reading)
 
     def sources() -> Iterator[Found]:
-        for folder, videos, rest in _local(path, skip) if is_local else _remote(fs, path, skip):
+        for folder, videos, rest in _local(path, skip) if is_local else _remote(fs, path, skip, reading):
             if rest is None:
                 yield from _owned([] if unwanted.is_trash(f"{folder}/") else [Found(folder)], reading, unwanted)
                 continue
@@ -281,16 +282,23 @@ def _local(path: str, skip: str | None) -> Iterator[tuple[str, list[Found], list
 
 
 def _remote(
-    fs: fsspec.AbstractFileSystem, path: str, skip: str | None
+    fs: fsspec.AbstractFileSystem, path: str, skip: str | None, reading: Reading
 ) -> Iterator[tuple[str, list[Found], list[str] | None]]:
     folders: dict[str, tuple[list[Found], list[str]]] = defaultdict(lambda: ([], []))
     skipped = tuple(spellings(skip)) if skip else ()
-    for entry in fs.find(path, detail=True).values():
+    entries = fs.find(path, detail=True)
+    # With a frame rate, WebP files are frames, and too many to look into.
+    webps = [] if reading.options.fps else [name for name in entries if name.lower().endswith(".webp")]
+    heads = fs.cat_ranges(webps, [0] * len(webps), [HEAD_BYTES] * len(webps)) if webps else []
+    animated = {
+        name for name, head in zip(webps, heads, strict=True) if isinstance(head, bytes) and is_animated_webp(head)
+    }
+    for entry in entries.values():
         source = found_at(fs, entry)
         if not source.uri.startswith(skipped):
             folder, _, name = source.uri.rpartition("/")
             videos, rest = folders[folder]
-            videos.append(source) if _has_videos_name(name) else rest.append(name)
+            videos.append(source) if _has_videos_name(name) or entry["name"] in animated else rest.append(name)
     return ((folder, *folders[folder]) for folder in sorted(folders))
 
 

@@ -9,7 +9,7 @@ from typing import IO
 from PIL import Image
 
 from curation.fetch.input_policy import Forbidden, from_environment
-from curation.fetch.signature import HEAD_BYTES, VIDEO_SUFFIXES, is_film
+from curation.fetch.signature import HEAD_BYTES, VIDEO_SUFFIXES, is_animated_webp, is_film
 
 _KINDS = 6
 
@@ -75,7 +75,7 @@ def _is_film(folder: str, name: str) -> bool:
             return False
         with open(path, "rb") as file:
             head = file.read(HEAD_BYTES)
-            return is_film(head) or _is_animation(head, file)
+            return is_film(head) or is_animated_webp(head) or _is_animation(head, file)
     except (OSError, Forbidden):
         return False
 

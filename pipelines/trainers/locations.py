@@ -1,5 +1,6 @@
 """Where a dataset's clips have been exported or encoded to, so that `clipmill remove` can name the copies."""
 
+import glob
 from collections.abc import Collection
 from pathlib import Path
 
@@ -17,7 +18,7 @@ def noted_places(dataset: Dataset) -> set[str]:
     """Return the URIs of the files and folders that have got copies of the dataset's clips."""
     storage = dataset.storage
     uris = {storage.read(f"{LOCATIONS}/{name}").decode(errors="surrogateescape") for name in storage.list(LOCATIONS)}
-    for record in storage.fs.glob(storage.path("exports/*/*/.clipmill.json")):  # also those of earlier releases
+    for record in storage.fs.glob(f"{glob.escape(storage.path())}/exports/*/*/.clipmill.json"):
         uris.add(Storage(storage.url(record.removeprefix(f"{storage.path()}/").rpartition("/")[0])).uri)
     return uris
 

@@ -6,6 +6,7 @@ ranks. There is no state of data or random numbers to save: both are functions o
 
 from __future__ import annotations
 
+import glob
 import logging
 import os
 import secrets
@@ -311,7 +312,7 @@ def scratch_for(destination: Folder) -> Iterator[Path]:
         with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch:
             yield Path(scratch)
         return
-    leftovers = list(destination.parent.glob(f".{destination.name}.partial*"))
+    leftovers = list(destination.parent.glob(f".{glob.escape(destination.name)}.partial*"))
     confirm_current()
     for leftover in leftovers:
         shutil.rmtree(leftover, ignore_errors=True)

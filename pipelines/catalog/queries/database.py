@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.stamps import readable
-from pipelines.catalog.scores.score_table import open_sources, text
+from pipelines.catalog.scores.score_table import open_sources, read_parquet
 from pipelines.catalog.tables.spill import current_source_files, spilling
 
 
@@ -66,7 +66,5 @@ class Database:
         spilled = self._spilled.get(relation)
         if spilled is None or spilled.call != call:
             spilled = self._spilled[relation] = _Spilled(self._folder.name, call, tables)
-        self.connection().execute(
-            f"CREATE OR REPLACE TEMP VIEW {relation} AS FROM read_parquet({text(str(spilled.path))})"
-        )
+        self.connection().execute(f"CREATE OR REPLACE TEMP VIEW {relation} AS FROM {read_parquet([str(spilled.path)])}")
         yield

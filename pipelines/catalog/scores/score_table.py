@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-# In every module that names DuckDB's types: an evaluated annotation keeps the type alive for as long as any library
-# holds one of the module's functions, and DuckDB then prints a list of "leaked" objects at exit.
+import glob
 import os
 import tempfile
 import uuid
-from collections.abc import Mapping, Sequence
+
+# In every module that names DuckDB's types: an evaluated annotation keeps the type alive for as long as any library
+# holds one of the module's functions, and DuckDB then prints a list of "leaked" objects at exit.
+from collections.abc import Iterable, Mapping, Sequence
 
 import duckdb
 import numpy as np
@@ -74,6 +76,12 @@ def text(value: str) -> str:
     return "'" + value.replace("'", "''") + "'"
 
 
+def read_parquet(paths: Iterable[str], *options: str) -> str:
+    """What a query writes after FROM to read these files. DuckDB would take `[1]` for a glob and `a=1` for a column."""
+    names = ", ".join(text(glob.escape(path)) for path in paths)
+    return f"read_parquet({', '.join([f'[{names}]', 'hive_partitioning = false', *options])})"
+
+
 def connect(*, memory_limit: str = "500MB", threads: int | None = None) -> duckdb.DuckDBPyConnection:
     """An in-memory DuckDB that never reaches for the network or for extensions."""
     con = duckdb.connect(
@@ -99,8 +107,7 @@ def view_clips(con: duckdb.DuckDBPyConnection, clips: Sequence[str] | pa.Table) 
     else:
         for path in clips:
             check_version(read_footer(path).metadata.metadata, path)
-        names = "[" + ", ".join(text(path) for path in clips) + "]"
-        source = f"read_parquet({names}, union_by_name = true, filename = '_file', file_row_number = true)"
+        source = read_parquet(clips, "union_by_name = true", "filename = '_file'", "file_row_number = true")
         starts = zip(clips, _starts(clips), strict=False)
         place = f"MAP {{{', '.join(f'{text(path)}: {start}' for path, start in starts)}}}[_file]"
         place = f"{place}::BIGINT + file_row_number"
@@ -175,9 +182,9 @@ def open_sources(con: duckdb.DuckDBPyConnection, sources: Sequence[str] | pa.Tab
         relation = "sources_arrow"
     elif sources:
         for path in sources:
-            rows = con.execute("SELECT key, value FROM parquet_kv_metadata(?)", [path]).fetchall()
+            rows = con.execute("SELECT key, value FROM parquet_kv_metadata(?)", [glob.escape(path)]).fetchall()
             check_version({bytes(key): bytes(value) for key, value in rows}, path)
-        relation = f"read_parquet([{', '.join(text(path) for path in sources)}], union_by_name = true)"
+        relation = read_parquet(sources, "union_by_name = true")
     else:
         con.register("sources_arrow", schema.SOURCES.empty_table())
         relation = "sources_arrow"

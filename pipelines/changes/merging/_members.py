@@ -8,7 +8,7 @@ from itertools import count, groupby
 from urllib.parse import urlsplit
 
 from curation.dataset.parts import Part, Parts, canonical_uri, read_parts
-from curation.fetch.location import local_uri
+from curation.fetch.location import escaped, local_uri
 from curation.plural import plural
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
@@ -127,7 +127,7 @@ def _datasets(names: Sequence[str], output: Storage) -> Iterator[tuple[str, str]
 
 def _matches(pattern: Storage) -> list[str]:
     pattern.fs.invalidate_cache()
-    folders = pattern.fs.glob(pattern.path())  # not PATTERN/job.yaml, for which a store lists every object
+    folders = pattern.fs.glob(escaped(pattern.fs, pattern.path()))  # with /job.yaml, a store would list every object
     uris = [local_uri(each) if pattern.is_local else pattern.fs.unstrip_protocol(each) for each in sorted(folders)]
     return [uri for uri in uris if Storage(uri).exists("job.yaml")]
 

@@ -2,6 +2,7 @@
 
 import base64
 from functools import partial
+from urllib.parse import quote
 
 import cv2
 from nicegui import ui
@@ -18,7 +19,7 @@ class MarksPage:
     """Lists the marks. `refresh` fills it in."""
 
     def __init__(self, dataset: OpenDataset, base: str) -> None:
-        self._dataset, self._link = dataset.dataset, f"{base}/d/{dataset.name}"
+        self._dataset, self._link = dataset.dataset, f"{base}/d/{quote(dataset.name)}"
         with ui.element("div").classes("below"):
             with ui.element("section").classes("panel"):
                 ui.label(_HINT).classes("hint")

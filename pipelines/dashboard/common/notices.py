@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from typing import Any
+from urllib.parse import quote
 
 from nicegui import ui
 
@@ -43,8 +44,8 @@ class JobNotice:
         self._dataset = dataset
         with ui.element("div").classes("job-notice").props('role="status"') as self._box:
             self._words = ui.label()
-            self._progress = ui.link("Progress", f"/d/{name}/live")
-            self._result = ui.link("Show the result", f"/d/{name}{here}")
+            self._progress = ui.link("Progress", f"/d/{quote(name)}/live")
+            self._result = ui.link("Show the result", f"/d/{quote(name)}{here}")
         self._box.set_visibility(job is not None)
         self._show(job)
         ui.timer(_LOOK_S, self._look, immediate=False)

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
+from urllib.parse import quote
 
 from nicegui import ui
 
@@ -73,7 +74,7 @@ class BalancePage:
     """One browser's view. The other rules are those of its link."""
 
     def __init__(self, dataset: OpenDataset, view: View, base: str) -> None:
-        self.data, self.view, self.link = dataset, view, f"{base}/d/{dataset.name}"
+        self.data, self.view, self.link = dataset, view, f"{base}/d/{quote(dataset.name)}"
         self.name, self.shown = view.saved or "", _CLUSTERS
         self._began = view.recorded
         self.asked = (view.rule(BALANCE) or Rule(BALANCE)).as_data()

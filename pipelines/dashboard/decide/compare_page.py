@@ -31,7 +31,7 @@ class ComparePage:
     be compared before they are saved."""
 
     def __init__(self, dataset: OpenDataset, first: str | None, second: str | None, view: View, base: str) -> None:
-        self.data, self.view, self.link = dataset, view, f"{base}/d/{dataset.name}"
+        self.data, self.view, self.link = dataset, view, f"{base}/d/{quote(dataset.name)}"
         names = dataset.decisions()
         if view.saved is None and view.rules.rules:
             names.append(UNSAVED)

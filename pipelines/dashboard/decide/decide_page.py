@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial, reduce
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 from nicegui import ui
 
@@ -55,7 +56,7 @@ class DecidePage:
 
     def __init__(self, dataset: OpenDataset, view: View, base: str) -> None:
         self.data, self.view, self.base = dataset, view, base
-        self.link = f"{base}/d/{dataset.name}"
+        self.link = f"{base}/d/{quote(dataset.name)}"
         self.name = view.saved or ""  # of the decision that the rules began with
         self._began = view.recorded
         self.what: WhatIf | None = None
@@ -464,7 +465,7 @@ class DecidePage:
         if self.view.saved is None:
             SaveDialog(self.data.dataset, self.name or "default", self._save_and_export)
         elif await self._as_saved():
-            ui.navigate.to(f"/d/{self.data.name}/export?{View(self.view.rules, self.view.recorded).query()}")
+            ui.navigate.to(f"/d/{quote(self.data.name)}/export?{View(self.view.rules, self.view.recorded).query()}")
 
     async def _save_and_export(self, name: str) -> bool:
         if is_saved := await self._save(name):
@@ -491,4 +492,4 @@ class DecidePage:
     async def _download(self, kind: str) -> None:
         if self.view.saved and not await self._as_saved():
             return
-        ui.navigate.to(f"/d/{self.data.name}/download.{kind}?{self.view.query()}")
+        ui.navigate.to(f"/d/{quote(self.data.name)}/download.{kind}?{self.view.query()}")

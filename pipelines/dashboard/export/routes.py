@@ -5,7 +5,7 @@ from collections import OrderedDict
 from functools import partial
 from itertools import islice
 from typing import Annotated, Any, Literal
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 from fastapi import APIRouter, HTTPException, Query, Request
 from fastapi.responses import HTMLResponse, Response
@@ -80,7 +80,11 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
 
     def part(macro: str, name: str, decision: str, **values: Any) -> str:
         template = figures.environment().get_template("dashboard/export/parts.html.j2")
-        links = {"link": f"{base}/d/{name}", "query": urlencode({"decision": decision}), "no_caption": NO_CAPTION}
+        links = {
+            "link": f"{base}/d/{quote(name)}",
+            "query": urlencode({"decision": decision}),
+            "no_caption": NO_CAPTION,
+        }
         advice = {
             "notes": lambda plan: map(split_advice, plan.notes),
             "offer": partial(offer, link=links["link"], decision=decision),
@@ -92,7 +96,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         with opened(name) as data:
             decisions = data.decisions()
         settings = {
-            "link": f"{base}/d/{name}",
+            "link": f"{base}/d/{quote(name)}",
             "mayChange": request.scope.get("may_change", True),
             "anyFolder": any_folder(request),
             "decisions": decisions,
@@ -109,7 +113,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         """A request of its own: the plan must not wait for a large dataset to open."""
         with opened(name) as data:
             data.refresh()
-            return {"html": outdated_notice(data, read_decision(data.dataset, decision), f"{base}/d/{name}")}
+            return {"html": outdated_notice(data, read_decision(data.dataset, decision), f"{base}/d/{quote(name)}")}
 
     @router.get("/plan")
     def plan(request: Request, name: str, choices: Form) -> dict[str, Any]:

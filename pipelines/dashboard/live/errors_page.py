@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from typing import Any
+from urllib.parse import quote
 
 import numpy as np
 import pyarrow as pa
@@ -24,7 +25,7 @@ _VIDEOS = 200  # listed per reason
 
 def read_errors(dataset: OpenDataset, base: str) -> list[dict[str, Any]]:
     """What went wrong: groups with `where`, `reason`, `count` and `examples`."""
-    return _sources(dataset) + _scores(dataset, f"{base}/d/{dataset.name}")
+    return _sources(dataset) + _scores(dataset, f"{base}/d/{quote(dataset.name)}")
 
 
 def show_errors(groups: list[dict[str, Any]]) -> None:

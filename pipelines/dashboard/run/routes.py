@@ -244,7 +244,7 @@ def link_clips(run: RunFolder, clips: Sequence[StepClip], datasets: Registry, ba
         wanted = [clip for clip in clips if not clip.video]
         if wanted and (data := datasets.get(name)) is not None:
             with suppress(DatasetError, SchemaError, OSError):  # its own pages say what is wrong with it
-                if link := _link(data.pinned(), export, wanted, f"{base}/d/{name}"):
+                if link := _link(data.pinned(), export, wanted, f"{base}/d/{quote(name)}"):
                     links[name] = link
     return links
 

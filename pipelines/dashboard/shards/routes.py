@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Literal
+from urllib.parse import quote
 
 from fastapi import APIRouter, HTTPException, Request
 from fastapi.responses import HTMLResponse, Response
@@ -65,7 +66,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
 
     @router.get("")
     def page(request: Request, name: str) -> HTMLResponse:
-        settings = {"link": f"{base}/d/{name}", "mayChange": request.scope.get("may_change", True)}
+        settings = {"link": f"{base}/d/{quote(name)}", "mayChange": request.scope.get("may_change", True)}
         settings["hasUnsavedRules"] = "rules" in request.query_params
         template = figures.environment().get_template("dashboard/shards/page.html.j2")
         around = {
@@ -77,7 +78,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
 
     @router.get("/exports")
     def exports(name: str) -> dict[str, str]:
-        link = f"{base}/d/{name}"
+        link = f"{base}/d/{quote(name)}"
         with opened(name) as data:
             data.refresh()
             rows = export_rows(data.dataset)
@@ -148,7 +149,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
         with opened(name) as data:
             if asked.export not in data.decisions():
                 raise HTTPException(404, f"there is no decision called {asked.export}")
-        link = f"{base}/d/{name}"
+        link = f"{base}/d/{quote(name)}"
         choices: dict[str, Any] = {"holds_out": asked.hold_out, "codec": asked.codec, "header_crop": asked.header_crop}
         return start(name, lambda: WritingShards(data, asked.export, link, **choices))
 

@@ -70,7 +70,7 @@ class Display:
     """`with Display() as show: curate(spec, show=show)`."""
 
     def __init__(self, console: Console | None = None) -> None:
-        self._console = console or Console(file=_stderr(), highlight=False)
+        self._console = console or Console(file=_stderr(), highlight=False, markup=False, emoji=False)
         self._live: Live | None = None
         self._printed_at = 0.0
         self._stage = ""

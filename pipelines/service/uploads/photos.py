@@ -10,6 +10,7 @@ from pathlib import Path
 
 from PIL import Image, ImageOps
 
+from curation.fetch.signature import is_animated_webp
 from curation.storage.storage import Storage
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.record import ENDED
@@ -68,6 +69,8 @@ def store(storage: Storage, name: str, staged: Path) -> str:
     except (OSError, ValueError, Image.DecompressionBombError):
         raise JobError(422, f"{name}: it is no image that can be read") from None
     with staged.open("rb") as file:
+        if is_animated_webp(file.peek()):
+            raise JobError(422, f"{name}: an animated WebP is a video; upload it as MP4 or WebM, or name its folder")
         stored = f"{stem}-{hashlib.file_digest(file, 'sha256').hexdigest()[:_HASH_DIGITS]}{suffix}"
     if not storage.exists(f"{FOLDER}/{stored}"):
         storage.create_from(f"{FOLDER}/{stored}", staged)

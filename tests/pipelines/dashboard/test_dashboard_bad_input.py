@@ -5,15 +5,19 @@ import re
 import subprocess
 import sys
 from pathlib import Path
-from urllib.parse import quote
+from urllib.parse import quote, unquote, urlsplit
 
 import pytest
 from playwright.sync_api import Page, expect
 
+from pipelines.dashboard.common.navigation import STEPS
 from tests.pipelines.dashboard.pages import (
     WAIT_MS,
     fetch,
+    serving,
 )
+from tests.pipelines.decisions import decide
+from tests.synthetic import make_dataset
 
 
 @pytest.mark.parametrize(
@@ -117,3 +121,19 @@ def test_the_command_refuses_what_is_not_there(tmp_path: Path) -> None:
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 2
     assert done.stderr == f"error: {tmp_path / 'none'} does not exist\n"
+
+
+@pytest.mark.long
+def test_every_page_of_a_dataset_with_an_odd_name_opens_and_links_to_it(page: Page, tmp_path: Path) -> None:
+    name = 'take #2? [a] 5%20 & it\'s "x"'
+    decide(str(make_dataset(tmp_path / name, clips=4)), {"height": {"min": 1}}, "default")
+    with serving(tmp_path / name) as address:
+        failed = []
+        page.on("response", lambda answer: answer.status >= 400 and failed.append(answer.url))
+        page.goto(address)
+        expect(page.locator('[data-test="kept-clips"]')).to_have_text("4", timeout=WAIT_MS)
+        for path in (path for step in STEPS.values() for path in step):
+            page.goto(f"{address}/d/{quote(name)}{path}", wait_until="networkidle")
+            links = page.eval_on_selector_all("[href*='/d/'], [src*='/d/']", "all => all.map(e => e.href ?? e.src)")
+            assert {unquote(urlsplit(link).path.split("/")[2]) for link in links} == {name}, path
+        assert [url for url in failed if "/d/" in url] == []
