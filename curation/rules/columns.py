@@ -32,6 +32,7 @@ RESERVED = frozenset(
         SPLIT,
         COPIES,
         "extends",
+        "percentages_among",
         "keep",
         "reasons",
         "decision",
@@ -192,6 +193,7 @@ _WORDS = {
     "duration_s": Words("duration", "too short", "too long"),
     "rate_fps": Words("frame rate", low="low frame rate"),
     "source_uri": Words("source"),
+    "crop_subject": Words("subject inside the crop", low="crop cuts the subject"),
 }
 """Of the stored columns that no scorer declares."""
 

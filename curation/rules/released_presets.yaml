@@ -80,3 +80,17 @@ clean:
       scan: {not_in: [interlaced], on_error: keep}
       copies: {keep: best}
     on_error: drop
+finetune:
+  "0.11":
+    rules:
+      motion.coarse: {drop_lowest: 25%}
+      motion.flow: {drop_lowest: 35%}
+      shake: {drop_highest: 25%}
+      aesthetic: {drop_lowest: 50%, frames: mean}
+      niqe: {drop_highest: 25%, frames: mean}
+      short_side: {drop_lowest: 25%}
+      similarity: {drop_lowest: 50%, frames: mean}
+      text_area: {drop_highest: 25%, frames: any}
+      slideshow: {max: 0.5}
+      copies: {keep: best}
+    on_error: drop

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from curation.clips.clean_range import COLUMNS as RANGE_COLUMNS
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.mask import MASKED_FROM, OVERLAY_BOXES, MaskBox
+from curation.dataset.schema import BY_HAND
 
 # ----------------------------------------------------------------------------------------------------------------------
 # `overlays: mask`: a clip whose overlays no crop or trim removes is kept, and training leaves their pixels out.
@@ -121,3 +122,17 @@ def masks_overlays(decision: Mapping[str, Any]) -> bool:
 def repairs_of(decision: Mapping[str, Any]) -> dict[str, Any]:
     """Return all by which two decisions can deliver the same clip differently."""
     return {"crop_limit": limit_of(decision), "masks": masks_overlays(decision)}
+
+
+def is_delivered_alike(decision: Mapping[str, Any], repairs: Mapping[str, Any]) -> bool:
+    """Whether the clips that a saved decision keeps are the same files under these `repairs_of` another one.
+
+    A lower limit of `crop_loss` only drops clips, unless a mask or a person keeps one that is beyond it.
+    """
+    own = repairs_of(decision)
+    if own == repairs:
+        return True
+    if own["crop_limit"] is None or repairs["crop_limit"] is None or own["masks"] or repairs["masks"]:
+        return False
+    has_manual_keeps = decision["rules"].get(BY_HAND.name, {}).get("rule", {}).get("keep")
+    return own["crop_limit"] < repairs["crop_limit"] and not has_manual_keeps

@@ -25,12 +25,15 @@ A clip is kept when no rule drops it. A rule names a score or any scalar column 
 (`curation.clips.delivery`). It brings the rule `crop_loss: {max: 0.4}`, unless there is one on `crop_loss`.
 `overlays: mask`, in either place too, is short for `overlays: {mask: 20%}`, and implies `crop: auto`
 (`curation.rules.repairs`).
+
+`percentages_among`, in either place too, holds the filters of a preset or decision that these rules extend. Percentages
+are then taken among the clips that those keep.
 """
 
 import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from difflib import get_close_matches
 from fractions import Fraction
@@ -52,10 +55,14 @@ DECISION_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}"
 """What rules may be saved as: the name of files and folders."""
 EXTENDS = "extends"
 """The key that names a decision or preset to start from. `pipelines.catalog.decisions.given_rules` follows it."""
+AMONG = "percentages_among"
+"""The key of `Rules.among`."""
+NO_FILTERS = (schema.BY_HAND.name, BALANCE, SPLIT)
+"""The rules that belong to one decision alone."""
 _NUMERIC_KEYS = ("min", "max", "range", "drop_lowest", "drop_highest")
 _LABEL_KEYS = ("in", "not_in", "matches", "not_matches")
 RULE_KEYS = (*_NUMERIC_KEYS, *_LABEL_KEYS, "frames", "on_error")
-_BESIDE_RULES = ("rules", "on_error", "description", "crop", OVERLAYS)
+_BESIDE_RULES = ("rules", "on_error", "description", "crop", OVERLAYS, AMONG)
 NO_MASKS = ("drop", "off", False)
 """What `overlays` can say instead of `mask`. YAML reads off as false."""
 _CHOICES = ("keep", "drop", "reset")
@@ -89,6 +96,10 @@ class Rule:
     reset: tuple[str, ...] = ()  # clip ids, of `by_hand` alone; never in a saved decision
     videos: int | None = None  # of `validation_split` alone; it is resolved to a `fraction`, which is saved
     mask: Fraction | None = None  # of `overlays` alone: how much of the image a mask may cover
+
+    @property
+    def has_percentage(self) -> bool:
+        return self.drop_lowest is not None or self.drop_highest is not None
 
     def as_data(self) -> dict[str, Any]:
         """The rule as it is written in YAML; `parse_rule` of it gives the same rule."""
@@ -135,14 +146,58 @@ class Rules:
 
     rules: tuple[Rule, ...] = ()
     crop: bool = False  # `crop: auto`
+    among: "Rules | None" = None  # percentages are of the clips that these keep; None: of all clips
 
     def __post_init__(self) -> None:
         if self.crop and not any(rule.score == "crop_loss" for rule in self.rules):
             object.__setattr__(self, "rules", (Rule("crop_loss", max=MAX_LOSS), *self.rules))
+        among = self.among
+        while among and self.percentages <= among.percentages:  # no percentage is taken among its clips
+            among = among.among
+        among = among and among.filters()
+        object.__setattr__(self, "among", among if among and among.rules else None)
+
+    @property
+    def percentages(self) -> set[str]:
+        """The scores of which a percentage is dropped."""
+        return {rule.score for rule in self.rules if rule.has_percentage}
+
+    @property
+    def scores(self) -> set[str]:
+        """The scores that these rules read, with those of `among`."""
+        own = {rule.score for rule in self.rules}
+        return own | self.among.scores if self.among else own
+
+    def filters(self) -> "Rules":
+        """Return the rules without manual choices, balancing and the split."""
+        return replace(self, rules=tuple(rule for rule in self.rules if rule.score not in NO_FILTERS))
+
+    def among_for(self, score: str) -> "Rules | None":
+        """Return the rules that keep the clips among which a percentage of this score is taken; None for all clips.
+
+        One that is inherited, or replaces an inherited one, is taken among the same clips as in the extended rules.
+        """
+        among = self.among
+        while among and score in among.percentages:
+            among = among.among
+        return among
 
     def as_data(self) -> dict[str, Any]:
-        data: dict[str, Any] = {"rules": {rule.score: rule.as_data() for rule in self.rules}}
-        return data | {"crop": "auto"} if self.crop else data
+        return {"rules": {rule.score: rule.as_data() for rule in self.rules}} | self._beside_rules()
+
+    def as_short_data(self) -> dict[str, Any]:
+        """Return the same in one mapping, without the default `on_error`."""
+        data = self.as_data()["rules"]
+        for rule in data.values():
+            if rule["on_error"] == "drop":
+                del rule["on_error"]
+        return dict(data | self._beside_rules())
+
+    def _beside_rules(self) -> dict[str, Any]:
+        data: dict[str, Any] = {"crop": "auto"} if self.crop else {}
+        if self.among:
+            data[AMONG] = self.among.as_short_data()
+        return data
 
 
 def read_share(text: Any, where: str) -> Fraction:
@@ -342,7 +397,8 @@ def parse_rules(data: Any, *, scores: Iterable[schema.Score] = ()) -> Rules:
     if isinstance(data, Rules):
         return data
     if is_decision(data):
-        data = {score: entry["rule"] for score, entry in data["rules"].items()} | {"crop": data.get("crop")}
+        recorded = {"crop": data.get("crop"), AMONG: data.get(AMONG)}
+        data = {score: entry["rule"] for score, entry in data["rules"].items()} | recorded
         manual = data.get(schema.BY_HAND.name)
         if isinstance(manual, Mapping) and not (manual.get("keep") or manual.get("drop")):
             del data[schema.BY_HAND.name]  # it has no choices, which is no request to discard those of another one
@@ -351,7 +407,7 @@ def parse_rules(data: Any, *, scores: Iterable[schema.Score] = ()) -> Rules:
     if EXTENDS in data:
         raise RulesError(f"{EXTENDS}: goes beside `rules` in a rules file; in a job spec, write decision.preset")
     on_error: OnError = "drop"
-    crop, beside = data.get("crop"), {OVERLAYS: data[OVERLAYS]} if OVERLAYS in data else {}
+    crop, beside = data.get("crop"), {key: data[key] for key in (OVERLAYS, AMONG) if key in data}
     if "rules" in data or "on_error" in data:
         surplus = [key for key in data if key not in _BESIDE_RULES]
         if surplus:
@@ -369,6 +425,7 @@ def parse_rules(data: Any, *, scores: Iterable[schema.Score] = ()) -> Rules:
     scores, crop = tuple(scores), given.pop("crop", crop)
     if crop not in ("auto", "off", False, None):  # YAML reads off as false
         raise RulesError(f"crop: {shown(crop)}; write auto or off")
+    among = _among(given.pop(AMONG, None), scores)
     if OVERLAYS in given:
         if crop in ("off", False):
             raise RulesError(f"{OVERLAYS}: masks are for what `crop: auto` cannot remove, and crop is off")
@@ -376,7 +433,16 @@ def parse_rules(data: Any, *, scores: Iterable[schema.Score] = ()) -> Rules:
     if crop == "auto" and "crop_loss" not in given:
         given = {"crop_loss": {"max": MAX_LOSS}} | given
     parsed = tuple(parse_rule(name, spec, on_error=on_error, scores=scores) for name, spec in given.items())
-    return Rules(parsed, crop == "auto")
+    return Rules(parsed, crop == "auto", among)
+
+
+def _among(data: Any, scores: Iterable[schema.Score]) -> Rules | None:
+    if data is None:
+        return None
+    try:
+        return parse_rules(data, scores=scores)
+    except RulesError as error:
+        raise RulesError(f"{AMONG}: {error}") from None
 
 
 def is_decision(data: Any) -> bool:

@@ -227,7 +227,7 @@ def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dic
     if hold:
         text = made.text.replace(f"{dataset}/{versions.export}", f"{dataset}/{versions.folder(hold)}")
         return {"text": text, "notes": [f"all stages read the version {hold}; their sizes fit the newest shards"]}
-    note = f"all stages read {export}, as the decisions `paper` and `finetune` are not both ready"
+    note = f"all stages read {export}, as the decisions `clean` and `finetune` are not both ready"
     return {"text": made.text, "notes": [note, *made.notes]}
 
 

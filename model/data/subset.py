@@ -62,13 +62,13 @@ def subset_index(versions: Versions, source: str, name: str) -> Hold:
     hold = Hold(f"subset-{version}", version, "cache")
     if made := versions.hold(hold.name):
         return made
-    from curation.rules.repairs import repairs_of  # imports DuckDB, which most runs do not need
+    from curation.rules.repairs import is_delivered_alike  # imports DuckDB, which most runs do not need
 
     export = shlex.join(["clipmill", "export", storage.root, "--decision"])
     own_shards = f"or give {name} shards of its own: {export} {name}"
     if "repairs" not in stated:
         raise DataError(f"{shards} does not say how it was cropped. Run `{export} {versions.name}`, {own_shards}")
-    if stated["repairs"] != repairs_of(decision.record):
+    if not is_delivered_alike(decision.record, stated["repairs"]):
         raise DataError(f"{shards} has other crops or masks than decision {name}. Use the same, {own_shards}")
     log.info("finding the clips of decision %s in %s", name, shards)
     subset, missing = _subset(versions, listing, decision)

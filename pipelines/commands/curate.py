@@ -203,7 +203,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
     """
     from pipelines.api.whole_job import curate
     from pipelines.catalog.decisions.files import read_decision
-    from pipelines.catalog.queries.preset_preview import clean_preview
+    from pipelines.catalog.queries.preset_preview import clean_preview, tier_lines
     from pipelines.commands._header_crop_advice import header_crop_lines
     from pipelines.errors import Refused
     from pipelines.job.status.progress import retry_advice, source_totals, summary, total_failure
@@ -247,6 +247,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
             already_cut_lines(dataset, spec),
             dropped_lines(dataset, spec.decision.name),
             nothing_kept_lines(dataset, spec.decision.name),
+            tier_lines(dataset) if decided["rules"] else [],
             header_crop_lines(dataset, spec, sources),
         ),
     ):

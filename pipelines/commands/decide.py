@@ -119,7 +119,8 @@ def decide_command(
         overlays: mask        # keep clips whose overlays cannot be cropped, with a loss mask
     \b
     A rule names a score or any scalar column, also aspect_ratio, short_side and bits_per_pixel.
-    Numbers: min, max, range: [low, high], drop_lowest, drop_highest (percentages of the scored clips).
+    Numbers: min, max, range: [low, high], drop_lowest, drop_highest (percentages of the clips that the extended rules
+    keep, or without any, of all clips).
     Labels and text: in, not_in, matches, not_matches (patterns with * and ?).
     Per-frame scores: frames: any, all or mean (how many frames must break the threshold).
     A saved decision, DATASET/decisions/NAME.yaml, is a rules file too.
@@ -212,7 +213,7 @@ def as_table(summary: dict[str, Any], known: Sequence[Score] = ()) -> str:
 
 def _rule_and_bound(rule: dict[str, Any]) -> str:
     """A percentage is followed by the threshold that it resolved to."""
-    given, bound = rule_words(rule["rule"]), rule_words(rule["resolved"])
+    given, bound = rule_words(rule["rule"], rule["clips"].get("ranked")), rule_words(rule["resolved"])
     return f"{given}: {bound}" if rule["rule"].keys() & {"drop_lowest", "drop_highest"} else given
 
 

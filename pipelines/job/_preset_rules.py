@@ -10,13 +10,16 @@ from typing import Any
 
 import yaml
 
+from curation.clips.delivery import MAX_LOSS
+from curation.rules.repairs import OVERLAYS
+from curation.rules.rules import AMONG, EXTENDS
 from curation.rules.sampling_rules import COPIES
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.given_rules import PARTLY_APPLIED, keeping_unmeasured, partly_measured
 from pipelines.catalog.scores.by_part import Scores
 from pipelines.spec import Spec
 from pipelines.spec.changes import stored_job
-from pipelines.spec.presets import version_in
+from pipelines.spec.presets import Preset, version_in
 
 _CROP = "crop_loss"  # the rule that `crop: auto` brings
 _SCORES = {_CROP: "crop_area", COPIES: "near_duplicate"}
@@ -65,13 +68,37 @@ def _was_measured(scores: Scores, rule: str) -> bool:
 
 
 def without_gaps(spec: Spec, gaps: Gaps) -> Spec:
-    """The spec whose decision drops no clip for a score that was never measured for it."""
+    """The spec whose decision drops no clip for a score that was never measured for it, and whose rules
+    say among which clips their percentages are taken."""
     rules: dict[str, Any] = {_CROP: None} if _CROP in gaps.in_some_clips else {}
     rules |= {name: rule for name, rule in spec.decision.rules.items() if name not in gaps.in_all_clips}
     changes: dict[str, Any] = {"rules": keeping_unmeasured(rules, gaps.in_some_clips)}
     if _CROP in gaps.in_all_clips:
         changes["crop"] = None
-    return spec.with_decision(**changes)
+    return _extending_preset(spec.with_decision(**changes))
+
+
+def _extending_preset(spec: Spec) -> Spec:
+    decision = spec.decision
+    if AMONG in decision.rules:
+        return spec
+
+    def rules_of(preset: Preset) -> dict[str, Any]:
+        """Those that the job applies too, with its way of treating unscored clips."""
+        rules: dict[str, Any] = {}
+        for name, rule in preset["rules"].items():
+            if name in decision.rules:
+                rules[name] = rule | {"on_error": decision.rules[name].get("on_error", spec.on_error)}
+        if "crop" in preset and decision.crop == "auto":
+            own = decision.rules.get(_CROP, {})
+            rules[_CROP] = rules.get(_CROP, {"max": MAX_LOSS}) | {"on_error": own.get("on_error", spec.on_error)}
+            rules["crop"] = "auto"
+        if OVERLAYS in decision.rules:
+            rules[OVERLAYS] = decision.rules[OVERLAYS]
+        return rules | {AMONG: rules_of(preset[EXTENDS]) if EXTENDS in preset else None}
+
+    preset = rules_of(version_in(spec.output, decision.preset_name, {}))
+    return spec.with_decision(rules={**decision.rules, AMONG: preset})
 
 
 def record_left_out(dataset: Dataset, gaps: Gaps) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 from curation.dataset.schema import BY_HAND
 from curation.plural import plural
-from curation.rules.rules import RulesError, parse_rules
+from curation.rules.rules import AMONG, RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.scores.by_part import Scores
@@ -21,9 +21,10 @@ from pipelines.spec.sections import NEWEST
 
 
 def filters_in(record: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the rules of a decision's record, and `crop`, without its manual choices."""
+    """Return the rules of a decision's record and the keys beside them, without its manual choices."""
     rules = {score: entry["rule"] for score, entry in record["rules"].items() if score != BY_HAND.name}
-    return rules | {"crop": record.get("crop", "off")}
+    among = {AMONG: record[AMONG]} if AMONG in record else {}
+    return rules | {"crop": record.get("crop", "off")} | among
 
 
 def saved_rules(dataset: Dataset, name: str) -> dict[str, Any] | None:

@@ -6,12 +6,13 @@ transcripts are matched to the language of their video.
 """
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 import pyarrow as pa
 
 from curation.rules.columns import filterable
-from curation.rules.rules import Rules, parse_rules
+from curation.rules.rules import Rule, Rules, parse_rules
 from curation.rules.sampling_rules import BALANCE
 from curation.scoring.plan import columns_of, expensive_columns, given_by, only
 from pipelines.catalog.dataset import Dataset
@@ -63,9 +64,8 @@ def lacking_deferred_scores(spec: Spec, dataset: Dataset, *, resumed: bool) -> I
         gaps = find_gaps(spec, scores)
         fitted = without_gaps(spec, gaps)
         every = SavedChanges(spec, dataset, scores, gaps).applied_to(fitted.decision.rules)
-        cheap = {name: rule for name, rule in every.items() if not _is_in(name, later)}
-        cheap.pop(BALANCE, None)  # it draws from what all other rules keep, the expensive ones too
-        rules = with_choices(dataset, job_rules(fitted, scores, cheap), spec.decision.name)
+        every.pop(BALANCE, None)  # it draws from what all other rules keep, the expensive ones too
+        rules = with_choices(dataset, _cheap(job_rules(fitted, scores, every), later), spec.decision.name)
         kept = pa.Table.from_batches(decided(scores, resolve(scores, rules)), TABLE)
         yield unscored_clips(spec, dataset, only(tasks, later), [kept])
     if resumed and spec.scores.expensive == "all":
@@ -91,10 +91,18 @@ def job_rules(spec: Spec, scores: Scores, rules: Mapping[str, Any] | None = None
 
 def preview_rules(spec: Spec, scores: Scores) -> Rules:
     """The job's rules as far as the clips of an unfinished job can answer them. Raises RulesError."""
-    fitted, later = without_gaps(spec, find_gaps(spec, scores)), deferred(spec)
-    return job_rules(
-        fitted, scores, {name: rule for name, rule in fitted.decision.rules.items() if not _is_in(name, later)}
-    )
+    return _cheap(job_rules(without_gaps(spec, find_gaps(spec, scores)), scores), deferred(spec))
+
+
+def _cheap(rules: Rules, later: set[str]) -> Rules:
+    """Return the rules that need no deferred score, neither their own nor one that decides among which clips their
+    percentage is taken. So they keep every clip that all rules will keep."""
+
+    def must_wait(rule: Rule) -> bool:
+        among = rules.among_for(rule.score) if rule.has_percentage else None
+        return any(_is_in(name, later) for name in (rule.score, *(among.scores if among else ())))
+
+    return replace(rules, rules=tuple(rule for rule in rules.rules if not must_wait(rule)))
 
 
 def _is_in(name: str, columns: set[str]) -> bool:

@@ -49,7 +49,7 @@ class Card:
 
     @property
     def rule(self) -> str:
-        return formatting.rule_words(self.bound.rule.as_data()) if self.bound else "no filter"
+        return formatting.rule_words(self.bound.rule.as_data(), self.bound.ranked) if self.bound else "no filter"
 
     @property
     def unscored(self) -> int:

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.segment import PRUNED
-from curation.rules.rules import parse_rules
+from curation.rules.rules import AMONG, parse_rules
 from curation.scorers.concepts.calibration import is_calibrated
 from curation.scorers.embedding.frame_size import MIN_SIDE_PX
 from curation.weights.fetch import fetch_missing
@@ -248,12 +248,16 @@ def _lacks_embeddings(part: ClipPart) -> bool:
     return bool(clips["embedding_model"].null_count) or any(each and "embedding" in each.stale for each in corrections)
 
 
+def _scores_in(among: dict[str, Any] | None) -> list[str]:
+    return [*among, *_scores_in(among.get(AMONG))] if among else []
+
+
 def _decisions_using(dataset: Dataset, concept: str) -> list[dict[str, Any]]:
     found = []
     for name in names(dataset):
         with suppress(DatasetError):
             record = read_decision(dataset, name)
             best = record["rules"].get("balance", {}).get("rule", {}).get("best") or ""
-            if concept in (*record["rules"], best.partition(":")[0]):
+            if concept in (*record["rules"], *_scores_in(record.get(AMONG)), best.partition(":")[0]):
                 found.append(record)
     return found

@@ -82,14 +82,16 @@ class Filter:
         fixed = [replace(b.rule, min=b.low, max=b.high, drop_lowest=None, drop_highest=None) for b in bounds]
         added = ([bound.rule for bound in bounds] if within is None else fixed)[: len(self.rules.rules)]
         merged = {rule.score: rule for rule in (*before.rules.rules, *added)}
-        return Selected(clips, Rules(tuple(merged.values()), before.rules.crop or self.rules.crop))
+        among = self.rules.among if within is None else before.rules.among
+        return Selected(clips, Rules(tuple(merged.values()), before.rules.crop or self.rules.crop, among))
 
     def _after(self, before: Rules) -> Rules:
         """Rules that follow a filter with `crop: auto` judge the cropped clips too."""
         asked = self.rules
         if not before.crop or any(rule.score == "crop_loss" for rule in asked.rules):
-            return Rules(asked.rules, asked.crop or before.crop)
-        return Rules((*asked.rules, Rule("crop_loss", on_error="keep")), crop=True)  # its limit is applied already
+            return replace(asked, crop=asked.crop or before.crop)
+        no_limit = Rule("crop_loss", on_error="keep")  # it is applied already
+        return replace(asked, rules=(*asked.rules, no_limit), crop=True)
 
 
 @dataclass(frozen=True)

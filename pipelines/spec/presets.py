@@ -6,6 +6,7 @@ from typing import Any
 
 from curation.rules import presets
 from curation.rules.repairs import OVERLAYS
+from curation.rules.rules import AMONG
 from curation.scorers.overlays.scorer import Overlays
 from pipelines.catalog.words.formatting import some_of
 from pipelines.spec._job import Spec
@@ -37,6 +38,8 @@ def with_preset(spec: Spec, say: Callable[[str], object] = lambda line: None) ->
     kept = version_in(dataset, name, spec.decision.rules)
     if stored and stored.decision.preset_name == name:
         kept = _as_applied(kept, stored)
+        if stored.decision.rules.get(AMONG) == {} and not adopts:  # its percentages stay of all clips
+            spec = spec.with_decision(rules={AMONG: {}} | spec.decision.rules)
     if not (changes := _changes(kept, newest)):
         return _with_rules(spec, name, newest, say)
     if not adopts:
@@ -64,7 +67,8 @@ def _stored_spec(dataset: str) -> Spec | None:
 def _own_rules(stored: Spec) -> dict[str, Any]:
     """Return the rules of a dataset's job that are not from its preset."""
     preset = version_in(stored.output, stored.decision.preset_name, {})
-    return {score: rule for score, rule in stored.decision.rules.items() if rule != preset["rules"].get(score)}
+    not_own = preset["rules"] | {AMONG: {}}
+    return {score: rule for score, rule in stored.decision.rules.items() if rule != not_own.get(score)}
 
 
 def _with_default(spec: Spec, stored: Spec | None, say: Callable[[str], object]) -> Spec:

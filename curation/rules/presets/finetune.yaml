@@ -1,17 +1,22 @@
 description: >-
-  Stage III of Stable Video Diffusion: a small set of the best clips, with motion, a steady camera, good looks, high resolution
-  and captions that match. The paper gives no thresholds for it; these are at least as strict as those of `paper`.
-  The rules and the crop of the job's own decision apply too.
+  The best clips, for stage III of Stable Video Diffusion: those of `clean` that are large, sharp and in motion, and about which
+  no score leaves a doubt. It needs only the scores of a default job. The rules of the job's own decision apply too.
+# Chosen on the tuning part of tests/benchmarks/clean_clips/clean.py.
+extends: clean
+overlays: drop
 rules:
-  motion.coarse: {drop_lowest: 25%}
-  motion.flow: {drop_lowest: 35%}
-  shake: {drop_highest: 25%}
-  aesthetic: {drop_lowest: 50%, frames: mean}
-  niqe: {drop_highest: 25%, frames: mean}
-  short_side: {drop_lowest: 25%}
-  similarity: {drop_lowest: 50%, frames: mean}
-  text_area: {drop_highest: 25%, frames: any}
-  # A panned still image has motion and a steady camera, and in a small set a copy weighs twice.
-  slideshow: {max: 0.5}
-  copies: {keep: best}
+  short_side: {min: 540}
+  sharpness: {min: 0.3}
+  motion.coarse: {min: 0.05}
+  continuity: {min: 0.9}
+  overlay_left: {max: 0.4}
+  crop_loss: {max: 0.25}
+  crop_subject: {min: 0.95}
+  stutter: {max: 0.05}
+  exposure: {min: 0.35}
+  block_damage: {max: 0.3}
+  # Where the dataset has them. The scales of the last two depend on the model, so they are percentages of what `clean` keeps.
+  motion.flow: {min: 0.05}
+  aesthetic: {drop_lowest: 25%, frames: mean}
+  similarity: {drop_lowest: 25%, frames: mean}
 on_error: drop

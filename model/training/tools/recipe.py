@@ -41,14 +41,12 @@ class _Part(NamedTuple):
 
     Attributes:
         decision: the name of its decision, which but for the first is a preset of rules too.
-        percentages: rules by which a decision of another name is known to be for it.
         presets: of the trainer; the last one is the tiny run's.
         mini, tiny: what these runs change in the tiny variant of that preset.
     """
 
     title: str
     decision: str
-    percentages: frozenset[str]
     presets: tuple[str, ...]
     mini: Mapping[str, Any]
     tiny: Mapping[str, Any] = {}
@@ -63,13 +61,10 @@ _MINI_VIDEOS = _MINI_STAGE | {"steps": 400, "global_batch": 8, "learning_rate": 
 _MINI_FINETUNING = _MINI_STAGE | {"steps": 200, "global_batch": 8, "learning_rate": 3e-3, "p_mean": 2.3}
 _MINI_NAMES = {"I": "images", "II": "videos", "III": "finetune"}  # those of the presets tell the paper's sizes
 _PARTS = (
-    _Part("I", "default", frozenset(), ("image-noise-schedule", "image-finetune"), _MINI_IMAGES),
-    _Part("II", "paper", frozenset({"motion.coarse"}), ("video-256", "video-320"), _MINI_VIDEOS),
-    _Part(
-        "III", "finetune", frozenset({"motion.coarse", "shake", "short_side"}), ("text-to-video-576",),
-        _MINI_FINETUNING, _TINY_FINETUNING,
-    ),
-)  # fmt: skip
+    _Part("I", "default", ("image-noise-schedule", "image-finetune"), _MINI_IMAGES),
+    _Part("II", "clean", ("video-256", "video-320"), _MINI_VIDEOS),
+    _Part("III", "finetune", ("text-to-video-576",), _MINI_FINETUNING, _TINY_FINETUNING),
+)
 _FULL = {
     "compute": {"compile": True, "frozen_precision": "bf16"},
     "model": {"start": "path/to/stable-diffusion-2-1-base"},
@@ -133,7 +128,7 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool
     earlier, top = "", dataset.rstrip("/")
     exports: list[str] = []  # of the earlier stages
     for part in _PARTS:
-        name = decisions.get(part.title) or _decision_for(part, records)
+        name = decisions.get(part.title) or _decision_for(part, records, earlier)
         if part.title in decisions and name not in records:
             raise ConfigError(f"{dataset} has no decision {name!r}; there are: {', '.join(records)}")
         if mini and name not in records:  # its few clips need no further filters
@@ -193,20 +188,28 @@ def _with_clips(name: str, records: Mapping[str, dict[str, Any]]) -> str:
     return f"decision {name} ({clips['kept']} of {plural(clips['candidates'], 'clip')})"
 
 
-def _decision_for(part: _Part, records: Mapping[str, dict[str, Any]]) -> str:
-    """The decision with the stage's own name, else the largest whose rules are of its kind and of no later stage's."""
+def _decision_for(part: _Part, records: Mapping[str, dict[str, Any]], earlier: str) -> str:
+    """The decision with the stage's own name, else the largest whose rules are of its kind.
 
-    def part_of(name: str) -> _Part:
-        rules = records[name].get("rules") or {}
-        by_percentage = {
-            key for key, each in rules.items() if {"drop_lowest", "drop_highest"} & set(each.get("rule", ()))
-        }
-        return next(each for each in reversed(_PARTS) if each.percentages <= by_percentage)
+    Stage II prefers the filters of the paper to `clean`. The `earlier` decision counts as `clean` if it crops.
+    """
+    named = "paper" if part.title == "II" else part.decision
+    if named in records:
+        return named
+    suitable = [name for name in records if part.title in ("I", _stage_of(records[name]))]
+    if suitable:
+        return max(suitable, key=lambda name: records[name]["clips"]["kept"])
+    is_clean = part.title == "II" and "clean" not in records and records[earlier].get("crop") == "auto"
+    return earlier if is_clean else part.decision
 
-    if part.decision in records:
-        return part.decision
-    suitable = [name for name in records if part is _PARTS[0] or part_of(name) is part]
-    return max(suitable, key=lambda name: records[name]["clips"]["kept"], default=part.decision)
+
+def _stage_of(record: Mapping[str, Any]) -> str:
+    """The last stage that a decision's rules are meant for."""
+    rules = record.get("rules") or {}
+    percentages = {key for key, each in rules.items() if {"drop_lowest", "drop_highest"} & set(each.get("rule", ()))}
+    if {"short_side", "crop_subject"} <= rules.keys() or {"motion.coarse", "shake", "short_side"} <= percentages:
+        return "III"
+    return "II" if "motion.coarse" in percentages else "I"
 
 
 def _less_clean(name: str, earlier: str, records: Mapping[str, dict[str, Any]]) -> list[str]:
@@ -233,7 +236,7 @@ def _missing(storage: Storage, dataset: str, name: str, records: Mapping[str, di
         decide = ["clipmill", "decide", dataset, "--preset", name, "--name", name, "--validation", held_out]
         return [shlex.join(decide), export]
     if not records[name]["clips"]["kept"]:
-        raise ConfigError(f"{dataset}: the decision {name} keeps no clip; loosen its rules, or name another")
+        raise ConfigError(f"{dataset}: the decision {name} keeps no clip; loosen its rules, or give its stage another")
     folder = f"shards/{name}/train" if "validation_split" in records[name]["rules"] else f"shards/{name}"
     return [] if storage.exists(f"{folder}/index.json") else [export]
 

@@ -33,7 +33,7 @@ from curation.dataset.schema import BY_HAND
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.rules import presets
 from curation.rules.choices import choices_of, merged
-from curation.rules.rules import DECISION_NAME, Rules, parse_rule, parse_rules
+from curation.rules.rules import AMONG, DECISION_NAME, Rules, parse_rule, parse_rules
 from curation.rules.sampling_rules import SPLIT
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, VERSION, PartedRows, fraction_of, write_parts
@@ -177,11 +177,13 @@ def bounds_of(scores: Scores, decision: dict[str, Any]) -> list[Bound]:
     given = {score: entry["rule"] for score, entry in decision["rules"].items()}
     found, crop = [], decision.get("crop") == "auto"
     read_for(scores, list(given), crop)
-    for rule in parse_rules(given, scores=scores.filterable).rules:
-        score = judged_score(scores, rule.score, crop)
-        resolved, measured = decision["rules"][rule.score]["resolved"], scores.measured[score.name]
-        low, high = resolved.get("min"), resolved.get("max")  # may have crossed where a share met a bound
-        found.append(Bound(rule, low, high, measured.scored, measured.unscored, crop))
+    rules = parse_rules(given | {AMONG: decision.get(AMONG)}, scores=scores.filterable)
+    for rule in rules.rules:
+        entry = decision["rules"][rule.score]
+        measured = scores.measured[judged_score(scores, rule.score, crop).name]
+        low, high = entry["resolved"].get("min"), entry["resolved"].get("max")  # a percentage can make them cross
+        ranked = entry.get("clips", {}).get("ranked")
+        found.append(Bound(rule, low, high, measured.scored, measured.unscored, crop, among=rules.among, ranked=ranked))
     return found
 
 

@@ -5,6 +5,7 @@ A mapping or file with `extends: NAME` starts from the rules of that decision, o
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from curation.lists.as_written import shown
 from curation.rules import presets
 from curation.rules.choices import choices_of, with_changes
 from curation.rules.repairs import OVERLAYS
-from curation.rules.rules import EXTENDS, NO_MASKS, Rules, RulesError, is_decision, parse_rules
+from curation.rules.rules import AMONG, EXTENDS, NO_MASKS, Rules, RulesError, is_decision, parse_rules
 from curation.rules.sampling_rules import COPIES
 from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset
@@ -53,7 +54,10 @@ def preset_rules(name: str, scores: Scores, say: Say, dataset: Dataset | None = 
 
 
 def with_job_rules(preset: str, rules: Rules, dataset: Dataset, scores: Scores, say: Say) -> Rules:
-    """Add the job's own decision to the rules of a later stage's preset, so that no stage undoes its cleaning."""
+    """Add the job's own decision to the rules of a later stage's preset, so that no stage undoes its cleaning.
+
+    The clips that a person has dropped there stay dropped.
+    """
     if preset not in presets.LATER_STAGES:
         return rules
     name = "default"
@@ -61,8 +65,13 @@ def with_job_rules(preset: str, rules: Rules, dataset: Dataset, scores: Scores, 
         name = read_yaml(read_migrated(dataset.storage, "job.yaml"))["decision"]["name"]
     if not saved_name(dataset, name):
         return rules
-    combined = presets.on_top_of(parse_rules(read_decision(dataset, name), scores=scores.filterable), rules)
-    if combined != rules:
+    job, data = parse_rules(read_decision(dataset, name), scores=scores.filterable), presets.read(preset)
+    if data.get(OVERLAYS) in NO_MASKS:
+        job = replace(job, rules=tuple(rule for rule in job.rules if rule.score != OVERLAYS))
+    base = presets.on_top_of(job, _fitted(data[EXTENDS], scores)[0]) if EXTENDS in data else job
+    dropped = {clip_id: choice for clip_id, choice in choices_of(job).items() if choice == "drop"}
+    combined = with_changes(replace(presets.on_top_of(base, rules), among=base), dropped)
+    if set(combined.rules) != set(rules.rules):
         say(f"preset {preset}: added to the rules of the job's decision {name}")
     return combined
 
@@ -93,7 +102,7 @@ def _as_written(data: Any) -> Mapping[str, Any]:
     if not data:
         return {}
     if is_decision(data):
-        return dict(data["rules"], crop=data.get("crop"))
+        return dict(data["rules"], crop=data.get("crop")) | {key: data[key] for key in data.keys() & {AMONG}}
     return {**data, **(data.get("rules") or {})}
 
 
@@ -112,13 +121,16 @@ def _on_top(base: Rules, own: Rules, written: Mapping[str, Any]) -> Rules:
         is_default = rule.score == "crop_loss" and written.get("crop_loss") is None  # it came with `crop: auto`
         if not ((adds_choices or is_default) and rule.score in rules):
             rules[rule.score] = rule
-    combined = Rules(tuple(rules.values()), crop)
+    combined = Rules(tuple(rules.values()), crop, own.among if AMONG in written else base)
     return with_changes(combined, choices_of(own)) if choices_of(own) else combined
 
 
 def fitted(name: str, scores: Scores) -> tuple[Rules, list[str]]:
     """The preset's rules for this dataset, and the scores whose rules were left out because nothing measured them."""
-    data = presets.read(name)
+    return _fitted(presets.read(name), scores)
+
+
+def _fitted(data: Mapping[str, Any], scores: Scores) -> tuple[Rules, list[str]]:
     wanted: Mapping[str, Any] = data["rules"]
     if data.get("crop") == "auto":
         wanted = {"crop_loss": None, **wanted}
@@ -133,6 +145,8 @@ def fitted(name: str, scores: Scores) -> tuple[Rules, list[str]]:
     crop = data.get("crop") if "crop_loss" in kept else None
     kept = keeping_unmeasured(kept, partly_measured(kept, scores, crop=bool(crop)))
     rules = parse_rules({"rules": kept, "on_error": data["on_error"], "crop": crop}, scores=scores.filterable)
+    if EXTENDS in data:
+        rules = replace(rules, among=_fitted(data[EXTENDS], scores)[0])
     return rules, [each for each in wanted if each not in kept]
 
 

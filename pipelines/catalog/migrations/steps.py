@@ -66,10 +66,21 @@ def _inputs_of_job(_: Record, dataset: Dataset) -> Record | None:
     return asdict(JobInputs(input_folders(given.get("uris", ())), columns))
 
 
+def _percentages_of_all_clips(job: Record, dataset: Dataset) -> Record | None:
+    """Up to 0.11, a job's percentages were of all clips, and not of those that its preset keeps."""
+    decision = job.get("decision", {})
+    rules = decision.get("rules", {})
+    has_percentages = any(rule.keys() & {"drop_lowest", "drop_highest"} for rule in rules.values())
+    if not has_percentages or "percentages_among" in rules or not dataset.storage.list("decisions"):
+        return None
+    return job | {"decision": decision | {"rules": rules | {"percentages_among": {}}}}
+
+
 STEPS = {
     2: Step(".job-filters.json", _filters_of_finished_job, creates=True),
     3: Step("partition.json", _partition_by_whole_urls),
     4: Step("cache/marks.json", _marks_by_number),
     5: Step(".inputs.json", _inputs_of_job, creates=True),
+    6: Step("job.yaml", _percentages_of_all_clips),
 }
 """By the format that each leads to."""

@@ -1,17 +1,72 @@
-"""What the preset `clean` would do to a dataset: the closing lines of a job that has no rules."""
+"""What the presets of the two tiers do or would do to a dataset. Nothing is written."""
 
 import shlex
+from typing import NamedTuple
 
-from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.given_rules import fitted
+from curation.rules import presets
+from curation.rules.rules import Rules, RulesError
+from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.decisions.files import read_decision, saved_name
+from pipelines.catalog.decisions.given_rules import fitted, preset_rules
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
+from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.trims import recorded_yield_s
 from pipelines.catalog.verdicts.decide import resolve, summary
-from pipelines.catalog.words.formatting import clip_count, count, repair_words
+from pipelines.catalog.words.filters import recorded_filters
+from pipelines.catalog.words.formatting import clip_count, clock, count, repair_words
+
+
+class Tier(NamedTuple):
+    """What a tier keeps: as its `decision` was saved, or if there is none, by the `rules` of its preset."""
+
+    preset: str
+    purpose: str
+    clips: int
+    seconds: float
+    main_filter: str  # the one that drops most clips, if any does
+    decision: str | None
+    rules: Rules | None
+
+
+def tiers(dataset: Dataset, scores: Scores) -> list[Tier]:
+    """Return both tiers; none for a dataset without the scores of `clean`, or whose decisions cannot be applied."""
+    if not fitted(presets.DEFAULT, scores)[0].rules:
+        return []
+    try:
+        return [_tier(dataset, scores, preset) for preset in presets.TIERS]
+    except (DatasetError, RulesError):  # whatever opens that decision says what is wrong with it
+        return []
+
+
+def _tier(dataset: Dataset, scores: Scores, preset: str) -> Tier:
+    if decision := saved_name(dataset, preset):
+        rules, record = None, read_decision(dataset, decision)
+    else:
+        rules = preset_rules(preset, scores, lambda line: None, dataset)
+        record = summary(scores, resolve(scores, rules))
+    named = recorded_filters(record, scores.known).items()
+    main = next((name for score, name in named if record["rules"][score]["clips"]["dropped_alone"]), "")
+    return Tier(preset, presets.TIERS[preset], record["clips"]["kept"], recorded_yield_s(record), main, decision, rules)
+
+
+def tier_lines(dataset: Dataset) -> list[str]:
+    """Lines for a job's summary."""
+    lines = []
+    for tier in tiers(dataset, whole_scores(open_catalog(dataset))):
+        if not tier.clips:
+            state = f"most often: {tier.main_filter}"
+        elif tier.decision:
+            state = f"decision {tier.decision}"
+        else:
+            state = f"save it: clipmill decide {shlex.quote(str(dataset))} --preset {tier.preset}"
+        kept = f"{clip_count(tier.clips):>12}  {clock(tier.seconds):>8}"
+        lines.append(f"  {tier.preset:<8}  for {tier.purpose}  {kept}  {state}")
+    return ["Tiers:", *lines] if lines else []
 
 
 def clean_preview(dataset: Dataset, decision: str) -> list[str]:
-    """Lines for a terminal; none where the preset's scores are not measured. Nothing is written."""
+    """Lines for the summary of a job that has no rules; none where the preset's scores are not measured."""
     scores = whole_scores(open_catalog(dataset))
     rules, _ = fitted("clean", scores)
     if not rules.rules:

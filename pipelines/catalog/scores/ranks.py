@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 import numpy as np
@@ -28,6 +29,28 @@ class _Parts(Protocol):
 
     @property
     def map(self) -> Callable[..., Iterator[Any]]: ...
+
+
+@dataclass(frozen=True)
+class Within:
+    """The clips that count. Those that are `masked` count with their value in `masked_column`, if they have one."""
+
+    clips: ClipSet
+    masked: ClipSet | None = None
+    masked_column: str = ""
+
+    def of_part(self, rows: slice) -> Within:
+        """Return the same for the part with these rows."""
+        masked = None if self.masked is None else self.masked.of_part(rows)
+        return Within(self.clips.of_part(rows), masked, self.masked_column)
+
+    def values(self, part: PartScores, column: str) -> np.ndarray:
+        """Return the values that count in a part."""
+        values = part.column(column)
+        if self.masked is not None:
+            outside = part.column(self.masked_column)
+            values = np.where(self.masked.where & ~np.isnan(outside), outside, values)
+        return np.asarray(values[self.clips.where])
 
 
 class DigitCounts:
@@ -66,7 +89,7 @@ class CountedRanks:
     """The finite values of a column in ascending order: `add` each part's `first_digits`, then ask."""
 
     def __init__(
-        self, scores: _Parts, column: str, kind: Any, first: DigitCounts | None = None, within: ClipSet | None = None
+        self, scores: _Parts, column: str, kind: Any, first: DigitCounts | None = None, within: Within | None = None
     ) -> None:
         """`first`: the first digits, if they are counted already. `within`: the clips that count, by default all."""
         self._scores, self.column, self.kind, self.within = scores, column, kind, within
@@ -87,7 +110,7 @@ class CountedRanks:
         return self.found[place]
 
 
-def ranks_within(scores: _Parts, column: str, kind: Any, within: ClipSet) -> CountedRanks:
+def ranks_within(scores: _Parts, column: str, kind: Any, within: Within) -> CountedRanks:
     """Return the ranks of a column among some of the clips."""
     ranks = CountedRanks(scores, column, kind, within=within)
     for digits in scores.map(_first_digits_within, column, within, step="finding percentiles", columns=[column]):
@@ -95,8 +118,8 @@ def ranks_within(scores: _Parts, column: str, kind: Any, within: ClipSet) -> Cou
     return ranks
 
 
-def _first_digits_within(part: PartScores, column: str, within: ClipSet) -> tuple[np.ndarray, np.ndarray]:
-    return first_digits(part.column(column)[within.where])
+def _first_digits_within(part: PartScores, column: str, within: Within) -> tuple[np.ndarray, np.ndarray]:
+    return first_digits(within.values(part, column))
 
 
 def first_digits(values: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
@@ -145,14 +168,14 @@ def _search(scores: _Parts, wanted: list[tuple[CountedRanks, int]]) -> list[floa
 
 
 def _next_digits(
-    part: PartScores, prefixes: Mapping[str, set[int]], known: int, within: ClipSet | None
+    part: PartScores, prefixes: Mapping[str, set[int]], known: int, within: Within | None
 ) -> dict[tuple[str, int], tuple[np.ndarray, np.ndarray]]:
     found = {}
     for column, wanted in prefixes.items():
         if within is None:
             keys = part.shared(_sorted_keys, column)["key"].to_numpy()
         else:
-            keys = np.sort(_keys(part.column(column)[within.where]))
+            keys = np.sort(_keys(within.values(part, column)))
         unknown = 8 * keys.itemsize - known
         for prefix in wanted:
             start, stop = keys.searchsorted(np.array([prefix << unknown, prefix + 1 << unknown], keys.dtype))

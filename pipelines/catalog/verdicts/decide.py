@@ -3,18 +3,19 @@
 Scoring is paid for once; deciding is arithmetic on columns and can be repeated at will (paper, section 3.1 and
 appendix E.2.2: every filter axis is calibrated by dropping its worst 12.5, 25 or 50 %).
 
-Shares. `drop_lowest: q` looks at the n clips that have the score (whatever the other rules do), sorted. With
-k = floor(q n) computed exactly, the threshold is the value at position k, counted from 0, and a clip is dropped when
-its value lies strictly below it. Clips equal to the threshold are all kept: never more than the share is dropped, and
-with ties fewer. `drop_highest` mirrors it. So every rule resolves to inclusive absolute bounds, which are recorded.
+Percentages. `drop_lowest: q` looks at the n clips that have the score, sorted: of those that the extended rules keep
+(`Rules.among`), or without such rules of all clips, as in the paper. With k = floor(q n) computed exactly, the
+threshold is the value at position k, counted from 0, and a clip is dropped when its value lies strictly below it.
+Clips equal to the threshold are all kept: never more than the percentage is dropped, and with ties fewer.
+`drop_highest` mirrors it. So every rule resolves to inclusive absolute bounds, which are recorded.
 
 Scores are stored as float32, so bounds are compared as float32 too: a stored 0.07 satisfies `max: 0.07`.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 import numpy as np
@@ -26,14 +27,14 @@ from curation.dataset import schema
 from curation.lists.numbers import EXACT_FLOATS
 from curation.rules.columns import Column, has_integers, precision
 from curation.rules.repairs import OVERLAYS
-from curation.rules.rules import Rule, Rules, RulesError
+from curation.rules.rules import AMONG, Rule, Rules, RulesError
 from curation.rules.sampling_rules import COPIES
 from pipelines.catalog.scores.by_part import Scores, as_set, lasting, reusable
 from pipelines.catalog.scores.clip_ids import ODD, clip_numbers
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.large_integers import integer_at
 from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.ranks import CountedRanks, ranks_within
+from pipelines.catalog.scores.ranks import CountedRanks, Within, ranks_within
 from pipelines.catalog.scores.score_columns import over_blocks
 from pipelines.catalog.scores.score_table import high_column, low_column
 from pipelines.catalog.scores.trims import trims
@@ -42,12 +43,15 @@ from pipelines.catalog.verdicts import split as _split
 from pipelines.catalog.verdicts.copies import was_compared
 from pipelines.catalog.verdicts.reasons import (
     Bound,
+    Masked,
     Reason,
     columns_read,
     held,
     judged_score,
     keeps_of,
+    latest_answer,
     masked_clips,
+    masked_score,
     masks,
     read_for,
     reasons,
@@ -65,24 +69,61 @@ TABLE: pa.Schema = pa.schema(
 )
 
 
+class Population:
+    """The clips among which percentages are taken.
+
+    Attributes:
+        clips: None for all clips.
+    """
+
+    def __init__(self, scores: Scores, clips: ClipSet | None, masked: Masked | None = None) -> None:
+        self._scores, self.clips, self._masked = scores, clips, masked
+        self._ranks: dict[str, CountedRanks] = {}
+
+    def ranked(self, rule: Rule, score: schema.Score, *, is_lowest: bool) -> CountedRanks:
+        """Return the values that one side of a rule compares, in order."""
+        column_of = low_column if is_lowest else high_column
+        of_all = self._scores.ranked(column := column_of(score, rule.frames))
+        if self.clips is None:
+            return of_all
+        if column not in self._ranks:
+            within = Within(self.clips)
+            if self._masked and (twin := masked_score(self._scores, rule.score)):
+                within = Within(self.clips, self._masked.judged_by(twin), column_of(twin, rule.frames))
+            self._ranks[column] = ranks_within(self._scores, column, of_all.kind, within)
+        return self._ranks[column]
+
+
+def population(scores: Scores, among: Rules | None, *, crop: bool, within: ClipSet | None = None) -> Population:
+    """Return the clips that these rules keep of those `within`. With `crop`, only those that a crop can deliver."""
+    if among is None:
+        return Population(scores, within)
+    rules = replace(among, crop=among.crop or crop)
+
+    def find() -> Population:
+        bounds = resolve(scores, rules, within=within)
+        kept = judge(scores, bounds).kept
+        return Population(scores, kept if within is None else kept & within, masked_clips(scores, bounds))
+
+    if within is not None or schema.FOUND.name in rules.scores:  # a set of clips can change under its name
+        return find()
+    return latest_answer(scores, AMONG, rules, find)  # a slider asks for the same one at every step
+
+
 def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None = None) -> list[Bound]:
     """Absolute bounds for every rule. Raises RulesError for a score that this dataset does not have.
 
     `within`: the clips, or their places, that percentages, `copies` and `balance` refer to; by default all.
     """
-
-    @cache
-    def ranked(column: str) -> CountedRanks:
-        if within is None:
-            return scores.ranked(column)
-        return ranks_within(scores, column, scores.ranked(column).kind, as_set(scores, within))
-
+    chosen = None if within is None else as_set(scores, within)
+    population_of = cache(partial(population, scores, crop=rules.crop, within=chosen))
     read_for(scores, [rule.score for rule in rules.rules], rules.crop)
     if within is None:
         scores.find_ranks(
-            (column, place)
+            (ranks.column, place)
             for rule in rules.rules
-            for _, column, place in _percentiles(rule, judged_score(scores, rule.score, rules.crop), ranked)
+            if rules.among_for(rule.score) is None
+            for _, ranks, place in _percentiles(rule, judged_score(scores, rule.score, rules.crop), population_of(None))
         )
     bounds = []
     for rule in rules.rules:
@@ -104,11 +145,12 @@ def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None
                 f"rules.{rule.score}: no clip of this dataset was measured for it (its stage was off); "
                 f"measured: {', '.join(have) or 'nothing'}"
             )
-        low, high = rule.min, rule.max
-        for is_lowest, column, place in _percentiles(rule, score, ranked):
-            cut = ranked(column).at(place)
+        low, high, ranked = rule.min, rule.max, None
+        among = rules.among_for(rule.score) if rule.has_percentage else None
+        for is_lowest, ranks, place in _percentiles(rule, score, population_of(among)):
+            cut, ranked = ranks.at(place), ranks.count if among else None
             if has_integers(score) and abs(cut) >= EXACT_FLOATS:
-                cut = integer_at(scores, column, place, cut, None if within is None else as_set(scores, within))
+                cut = integer_at(scores, ranks.column, place, cut, population_of(among).clips)
             if is_lowest:
                 low = cut if low is None else max(low, cut)
             else:
@@ -117,7 +159,9 @@ def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None
             low, high = as_compared(low), as_compared(high)
         if rule.balance:
             _balance.resolved(scores, rule.balance)  # raises for what the dataset lacks
-        bounds.append(Bound(rule, low, high, measured.scored, measured.unscored, rules.crop, within))
+        bounds.append(
+            Bound(rule, low, high, measured.scored, measured.unscored, rules.crop, within, rules.among, ranked)
+        )
     return [_with_fraction(scores, bound, bounds) for bound in bounds]
 
 
@@ -132,14 +176,12 @@ def can_mask(scores: Scores) -> bool:
     return bool(scores.measured[scores.score("mask_area").name].scored)
 
 
-def _percentiles(
-    rule: Rule, score: schema.Score, ranked: Callable[[str], CountedRanks]
-) -> Iterator[tuple[bool, str, int]]:
-    """For each percentage of a rule: whether it is `drop_lowest`, its column, and the rank of its threshold."""
-    if rule.drop_lowest is not None and (count := ranked(column := low_column(score, rule.frames)).count):
-        yield True, column, int(rule.drop_lowest * count)
-    if rule.drop_highest is not None and (count := ranked(column := high_column(score, rule.frames)).count):
-        yield False, column, count - 1 - int(rule.drop_highest * count)
+def _percentiles(rule: Rule, score: schema.Score, among: Population) -> Iterator[tuple[bool, CountedRanks, int]]:
+    """For each percentage of a rule: whether it is `drop_lowest`, its values, and the rank of its threshold."""
+    if rule.drop_lowest is not None and (ranks := among.ranked(rule, score, is_lowest=True)).count:
+        yield True, ranks, int(rule.drop_lowest * ranks.count)
+    if rule.drop_highest is not None and (ranks := among.ranked(rule, score, is_lowest=False)).count:
+        yield False, ranks, ranks.count - 1 - int(rule.drop_highest * ranks.count)
 
 
 def _with_fraction(scores: Scores, bound: Bound, bounds: Sequence[Bound]) -> Bound:
@@ -381,6 +423,8 @@ def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
             "clips": {"scored": bound.scored, "unscored": bound.unscored, "dropped_alone": alone[0]},
             "seconds": {"dropped_alone": alone[1]},
         }
+        if bound.ranked is not None:
+            rules[name]["clips"]["ranked"] = bound.ranked
         if bound.rule.balance:
             rules[name]["resolved"] = _balance.resolved(scores, bound.rule.balance)
         if bound.rule.balance and bound.rule.balance.by and kept[0]:
@@ -412,6 +456,8 @@ def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
         if trimmed := kinds["trimmed"]:
             lost_ms = scores.map(_trimmed_ms, trimmed, step="counting repairs", only=trimmed)
             record["trimmed_s"] = sum(lost_ms) / 1000
+    if bounds and bounds[0].among:
+        record[AMONG] = bounds[0].among.as_short_data()
     return record
 
 

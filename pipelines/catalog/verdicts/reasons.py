@@ -25,7 +25,7 @@ from curation.dataset.segment import PRUNED
 from curation.rules.columns import OTHER, UNCROPPED, WITHOUT_COLUMN, Column, precision
 from curation.rules.matching import refused
 from curation.rules.repairs import MAX_OF_FACE, OVERLAYS
-from curation.rules.rules import Rule
+from curation.rules.rules import Rule, Rules
 from curation.rules.sampling_rules import BALANCE, COPIES, SPLIT
 from pipelines.catalog.scores.by_part import Scores, as_set, at_places, clips_where
 from pipelines.catalog.scores.clip_ids import with_ids
@@ -61,6 +61,8 @@ class Bound:
     unscored: int
     crop: bool = False  # of a decision with `crop: auto`
     within: ClipSet | np.ndarray | None = field(default=None, compare=False, repr=False)  # see `resolve`
+    among: Rules | None = None  # the decision's `Rules.among`
+    ranked: int | None = field(default=None, compare=False)  # with `among`, the clips that its percentages are of
 
     def resolved(self) -> dict[str, Any]:
         """The absolute rule, in the form in which it could be written by hand."""
@@ -127,7 +129,7 @@ def masked_clips(scores: Scores, bounds: Sequence[Bound]) -> Masked | None:
         clips = where(_is_masked, limit, float(area))
         return Masked(clips, clips & where(_is_over, limit))
 
-    return _latest(scores, OVERLAYS, (limit, float(area)), find)
+    return latest_answer(scores, OVERLAYS, (limit, float(area)), find)
 
 
 def _values(part: PartScores, name: str) -> np.ndarray:
@@ -236,7 +238,7 @@ def _outside_sets(scores: Scores, rule: Rule) -> ClipSet:
     def members(sets: Sequence[str]) -> ClipSet:
         ids = listed_ids(scores, sets)
         assert ids is not None
-        return _latest(scores, FOUND.name, digest_of(ids), partial(with_ids, scores, ids))
+        return latest_answer(scores, FOUND.name, digest_of(ids), partial(with_ids, scores, ids))
 
     outside = ClipSet(scores.clips) if rule.labels is None else ~members(rule.labels)
     return outside if rule.not_labels is None else outside | members(rule.not_labels)
@@ -259,7 +261,7 @@ def _tests(
     labels = scores.labels[score.name]
     if isinstance(score, Column) and OTHER in labels:
         scan = partial(clips_where, scores, _refused, score.name, rule, step=f"matching {score.name}")
-        if found := _latest(scores, ("matching", score.name), rule, scan):
+        if found := latest_answer(scores, ("matching", score.name), rule, scan):
             yield "label", "place", found
     elif listed := np.count_nonzero(table := refused(rule, pa.array([None, *labels], pa.string()))):
         test = partial(_is_among, np.flatnonzero(table).tolist()) if listed <= 8 else partial(np.take, table)
@@ -288,10 +290,10 @@ def remembered(scores: Scores, question: str, bounds: Sequence[Bound], answer: C
     """The answer, kept for the latest bounds: a page or a report asks several questions about the same ones."""
     if any(bound.within is not None or bound.rule.score == FOUND.name for bound in bounds):
         return answer()  # a set of clips can change under its name
-    return _latest(scores, question, tuple(bounds), answer)
+    return latest_answer(scores, question, tuple(bounds), answer)
 
 
-def _latest(scores: Scores, question: Hashable, key: Hashable, answer: Callable[[], _T]) -> _T:
+def latest_answer(scores: Scores, question: Hashable, key: Hashable, answer: Callable[[], _T]) -> _T:
     """Return the answer, which is kept for the latest few keys."""
     memo: dict[Hashable, _T] = scores.once(question, dict)
     with suppress(KeyError):

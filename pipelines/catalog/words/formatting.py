@@ -96,8 +96,12 @@ def drop_words(rule: dict[str, Any]) -> str:
     return " or ".join(bounds) if bounds and is_plain else f"(the rule is: {rule_words(rule)})"
 
 
-def rule_words(rule: dict[str, Any]) -> str:
-    """A rule as a person says it: 'drop lowest 25%', 'at most 0.07 in every frame'."""
+def rule_words(rule: dict[str, Any], ranked: int | None = None) -> str:
+    """A rule as a person says it: 'drop lowest 25%', 'at most 0.07 in every frame'.
+
+    `ranked`: the number of clips that its percentages are of, unless these are all clips.
+    """
+    of = "" if ranked is None else f" of {clip_count(ranked)}"
     where = {"any": "", "all": " in at least one frame", "mean": " on average over frames"}[rule.get("frames", "any")]
     parts = []
     if "min" in rule:
@@ -105,9 +109,9 @@ def rule_words(rule: dict[str, Any]) -> str:
     if "max" in rule:
         parts.append(f"at most {value(rule['max'])}")
     if "drop_lowest" in rule:
-        parts.append(f"drop the lowest {rule['drop_lowest'].replace('%', ' %')}")
+        parts.append(f"drop the lowest {rule['drop_lowest'].replace('%', ' %')}{of}")
     if "drop_highest" in rule:
-        parts.append(f"drop the highest {rule['drop_highest'].replace('%', ' %')}")
+        parts.append(f"drop the highest {rule['drop_highest'].replace('%', ' %')}{of}")
     if "in" in rule:
         parts.append("only " + ", ".join(rule["in"]))
     if "not_in" in rule:

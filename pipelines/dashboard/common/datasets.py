@@ -6,7 +6,7 @@ snapshot of it until `refresh`: under a running job, every query would have anot
 
 import copy
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self, TypeVar
 
@@ -31,6 +31,7 @@ from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts import decide as decisions
 from pipelines.catalog.verdicts import estimates, examples, reasons
 from pipelines.catalog.verdicts.decide import Outcome
+from pipelines.catalog.verdicts.percentages import percent_beyond
 from pipelines.catalog.verdicts.reasons import LAST_FILTERS, Bound
 from pipelines.choices.writes import save_set
 from pipelines.report.cards import sides_of
@@ -65,7 +66,7 @@ class WhatIf:
     filters: list[dict[str, Any]]
     joint: dict[str, Any]
     outdated: bool  # a recorded decision said something else of the clips, whose scores are others now
-    shares: dict[str, tuple[float | None, float | None]]  # per score: % of the scored clips below and above its bounds
+    shares: dict[str, tuple[float | None, float | None]]  # see `percent_beyond`
     is_estimate: bool = False
 
 
@@ -191,8 +192,7 @@ class OpenDataset:
     ) -> WhatIf:
         result = counted.outcome
         funnel = statistics.funnel(statistics.intake_of(self.parts), result, counted.trims)
-        failing = {reason.text: clips for reason, clips in zip(result.reasons, counted.failing, strict=True)}
-        shares = {bound.rule.score: _shares(bound, failing) for bound in bounds}
+        shares = percent_beyond(self.parts, bounds, counted, is_estimate=is_estimate)
         filters, joint = statistics.filters(result, bounds), statistics.joint(result)
         return WhatIf(bounds, result, funnel, filters, joint, is_outdated, shares, is_estimate)
 
@@ -347,12 +347,3 @@ def _rules_of(bounds: Sequence[Bound]) -> tuple[list[Rule], bool]:
 def _unsampled(rules: Iterable[Rule], crop: bool) -> tuple[set[Rule], bool]:
     """Return what an estimate must have in common with the exact answer that it starts from."""
     return {rule for rule in rules if rule.score in LAST_FILTERS}, crop
-
-
-def _shares(bound: Bound, failing: Mapping[str, int]) -> tuple[float | None, float | None]:
-    """Return the percentages of the scored clips that lie below and above a bound."""
-    below, above = (failing.get(f"{bound.rule.score} {side}") for side in ("below", "above"))
-    return (
-        None if below is None or not bound.scored else 100 * below / bound.scored,
-        None if above is None or not bound.scored else 100 * above / bound.scored,
-    )

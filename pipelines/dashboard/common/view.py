@@ -51,14 +51,18 @@ class View:
         return self.rule(BY_HAND.name) or Rule(BY_HAND.name)
 
     def with_rule(self, rule: Rule) -> "View":
-        """The same view with another rule for one score; a rule that restricts nothing goes."""
+        """The same view with another rule for one score; a rule that restricts nothing goes.
+
+        The first percentage extends the other filters, so it is taken among the clips that they keep.
+        """
         rules = [each for each in self.rules.rules if each.score != rule.score]
+        among = self.rules.among if self.rules.percentages else Rules(tuple(rules), self.rules.crop)
         place = next((i for i, each in enumerate(self.rules.rules) if each.score == rule.score), len(rules))
         if restricts(rule):
             rules.insert(place, rule)
         elif self.rules.crop and rule.score == "crop_loss":  # without a rule, the default limit would return
             rules.insert(place, replace(rule, max=1.0))
-        return replace(self, rules=Rules(tuple(rules), self.rules.crop), recorded=None)
+        return replace(self, rules=Rules(tuple(rules), self.rules.crop, among), recorded=None)
 
 
 def restricts(rule: Rule) -> bool:
@@ -74,11 +78,7 @@ def restricts(rule: Rule) -> bool:
 
 def write_rules(rules: Rules) -> str:
     """Rules as short JSON."""
-    data = rules.as_data()["rules"]
-    for rule in data.values():
-        if rule["on_error"] == "drop":
-            del rule["on_error"]
-    return json.dumps(data | {"crop": "auto"} if rules.crop else data, separators=(",", ":"))
+    return json.dumps(rules.as_short_data(), separators=(",", ":"))
 
 
 def read_rules(text: str, scores: Iterable[Score] = ()) -> Rules:

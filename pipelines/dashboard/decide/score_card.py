@@ -215,7 +215,7 @@ class ScoreCard:
         self.summary, self.shares = summary or self.summary, shares
         self._quiet = True
         try:
-            self.words.text = formatting.rule_words(self.rule.as_data()) if bound else "no filter"
+            self.words.text = formatting.rule_words(self.rule.as_data(), bound.ranked) if bound else "no filter"
             measured = self.scores.measured[self.score.name]
             counted = {"drops": drops, "scored": measured.scored, "unscored": measured.unscored}
             counted["has_failures"] = has_failures(self.summary or {})
@@ -400,4 +400,4 @@ class Switches:
     async def _crop_changed(self, event: Any) -> None:
         if event.value != self._rules().crop:
             rules = self._rules().rules if event.value else self._without("crop_loss", OVERLAYS)
-            await self._change(Rules(rules, event.value))
+            await self._change(Rules(rules, event.value, self._rules().among))

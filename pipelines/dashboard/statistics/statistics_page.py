@@ -12,6 +12,7 @@ from curation.dataset.column_reader import SchemaError
 from curation.rules.rules import RulesError
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.audit import Audit, audit_lines
+from pipelines.catalog.queries.preset_preview import Tier, tiers
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.verdicts.decide import judge
 from pipelines.catalog.verdicts.reasons import Bound
@@ -47,6 +48,7 @@ class Told:
     disk: DiskUse | None = None  # not measured for a large dataset, whose millions of files take minutes to list
     bounds: list[Bound] = field(default_factory=list)
     decisions: list[str] = field(default_factory=list)  # the names of all that are saved
+    tiers: list[Tier] = field(default_factory=list)
 
 
 class _Fold(NamedTuple):
@@ -74,7 +76,8 @@ def read_statistics(dataset: OpenDataset, view: View) -> Told:
     disk = None if is_large(dataset.dataset) else disk_use(dataset.dataset.storage)
     sources = dataset.sources(bounds, SHOWN_SOURCES)
     found = with_all_cpu_time(found, dataset.dataset.storage)
-    return Told(found, sources, usage, is_preview, filters, both, disk, bounds, dataset.decisions())
+    its_tiers = [] if is_preview else tiers(dataset.dataset, dataset.parts)
+    return Told(found, sources, usage, is_preview, filters, both, disk, bounds, dataset.decisions(), its_tiers)
 
 
 def show_statistics(dataset: OpenDataset, told: Told, view: View, base: str = "") -> ui.html:
@@ -92,6 +95,8 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View, base: str = ""
         html(_macro("contents", [fold.title for fold in folds]))
     with ui.element("div").classes("below statistics"):
         html(_overview(dataset, told, view, link))
+        if told.tiers:
+            html(_macro("tiers", [(tier, _query_of(tier)) for tier in told.tiers], link))
         if lines := audit_lines(told.found.get("audit")):
             html(section("audit", lines))
         cards = html(_macro("filters", front, link, {} if link else None))
@@ -106,6 +111,10 @@ async def show_edges(dataset: OpenDataset, told: Told, cards: ui.html, view: Vie
         with suppress(DatasetError, SchemaError):  # a job has replaced the files; the numbers still hold
             work = partial(cards_clips_html, dataset, view, told.bounds, front, link)
             cards.content = _macro("filters", front, link, await query(work, is_saved=bool(view.saved)))
+
+
+def _query_of(tier: Tier) -> str:
+    return View(tier.rules).query() if tier.rules else urlencode({"decision": tier.decision})
 
 
 def _link(dataset: OpenDataset, told: Told, base: str) -> str:

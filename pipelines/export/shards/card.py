@@ -193,7 +193,7 @@ def _filters(decision: dict[str, Any], schema: pa.Schema) -> str:
         if score == BY_HAND.name:
             rows.append((*named, "manual choices", "these override the filters", ""))
         else:
-            words = formatting.rule_words(entry["rule"])
+            words = formatting.rule_words(entry["rule"], entry["clips"].get("ranked"))
             words += "; unscored clips are kept" * (entry["rule"].get("on_error") == "keep")
             thresholds = ", ".join(f"{key} {json.dumps(value)}" for key, value in resolved.items())
             rows.append((*named, score, words, thresholds))

@@ -24,6 +24,7 @@ def decide(dataset, name, preset=None, kept=4):
     rules = {key: {"rule": rule} for key, rule in (presets.read(preset)["rules"] if preset else {}).items()}
     (dataset / "decisions").mkdir(exist_ok=True)
     record = {"clips": {"candidates": 4, "kept": kept}, "rules": rules}
+    record["crop"] = preset and presets.read(preset).get("crop")
     (dataset / f"decisions/{name}.yaml").write_text(yaml.safe_dump(record))
 
 
@@ -44,7 +45,7 @@ def test_the_recipe_names_missing_exports_and_then_fits_each_stage_to_its_clips(
     ]
     export(tmp_path, "default", clips)
     assert recipe(str(tmp_path), {}, tiny=False).missing == [
-        f"clipmill decide {tmp_path} --preset paper --name paper --validation 1",
+        f"clipmill decide {tmp_path} --preset clean --name clean --validation 1",
         f"clipmill export {tmp_path} --decision best",
     ]
     decide(tmp_path, "moving", "paper")
@@ -67,6 +68,17 @@ def test_the_recipe_names_missing_exports_and_then_fits_each_stage_to_its_clips(
     trained = stage_data(config.data, first, seed=config.seed, size_multiple=multiple)
     assert any(trained.summary in note for note in tiny.notes), "the notes name the shapes that training uses"
     assert last.learning_rate < first.learning_rate
+
+
+def test_the_two_tiers_are_stages_two_and_three(tmp_path):
+    decide(tmp_path, "default", "clean")
+    export(tmp_path, "default", [clip(0)])
+    (command,) = recipe(str(tmp_path), {}, tiny=True).missing
+    assert "--preset finetune" in command
+    decide(tmp_path, "finetune", "finetune")
+    export(tmp_path, "finetune", [clip(1)])
+    stages = parse_config(recipe(str(tmp_path), {}, tiny=True).text).stages
+    assert [stage.data.shards[0].rpartition("/")[2] for stage in stages] == ["default", "default", "finetune"]
 
 
 def test_the_preview_has_the_very_frames_of_the_first_step(tmp_path):
@@ -92,7 +104,7 @@ def test_the_recipe_warns_of_a_stage_that_is_less_clean_than_the_one_before(tmp_
     decide(tmp_path, "paper", "paper-exact")
     decide(tmp_path, "finetune", "finetune")
     (warning,) = (note for note in recipe(str(tmp_path), {}, tiny=True).notes if note.startswith("warning"))
-    assert "paper may keep bars, logos or flaws that default removes, as it lacks animated_still" in warning
+    assert "paper may keep bars, logos or flaws that default removes, as it lacks the crop, animated_still" in warning
 
 
 def test_the_mini_recipe_fits_its_own_network(tmp_path):

@@ -13,6 +13,7 @@ import pytest
 import yaml
 from click.testing import CliRunner, Result
 
+from curation.rules import presets
 from curation.rules.rules import Rule, Rules, RulesError
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
@@ -388,7 +389,7 @@ def test_a_later_stages_preset_keeps_the_rules_of_the_jobs_decision(root: Path, 
     done = run("decide", root, "--preset", preset)
     assert "added to the rules of the job's decision default" in done.output
     rule = yaml.safe_load((root / f"decisions/{preset}.yaml").read_text())["rules"]["motion.coarse"]["rule"]
-    assert (rule["drop_lowest"], rule["drop_highest"]) == ("25%", "40%")
+    assert rule == presets.read(preset)["rules"]["motion.coarse"] | {"drop_highest": "40%", "on_error": "drop"}
     run("decide", root, "--preset", "paper-exact")
     assert set(kept(root, preset)) <= set(kept(root, "default"))
     assert set(kept(root, "paper-exact")) - set(kept(root, "default"))
