@@ -47,7 +47,7 @@ _CAPTIONS = (
     *("caption", "dense_caption", "captions", "text", "txt", "prompt"),
     *(f"{_SCENES}.activities.description", "json.content_metadata.description"),
 )
-_NEWER_CAPTIONS = ("cap", "json_text", "json_prompt")  # read since 0.7, where there is no other
+_RARE_CAPTIONS = ("cap", "json_text", "json_prompt")  # read where there is no other
 _PAIRS = ("timestamp", "timestamps", "span", "spans", "clips", "segment", "segments")
 _ENDS = ("", "_s", "_sec", "_seconds", "_time", "time", "_timestamp", "_ms")
 _BOUNDS = (
@@ -182,8 +182,6 @@ class Layout:
         """Columns that look like spans, and were not read as such."""
         self.unused_captions: dict[str, None] = {}
         """The same for captions, of rows that have none."""
-        self.reads_more = False
-        """Whether it has read a row otherwise than 0.6 did."""
 
     def clips(self, row: Mapping[str, Any]) -> list[ListedClip]:
         """One for each span of the row, or one for its whole video. Raises ValueError."""
@@ -242,11 +240,7 @@ class Layout:
             own = cells | {key: items[number] for key, items in each.items() if len(items) == len(spans)}
             text = own.pop(caption) if caption else None
             first = next(iter(text), None) if isinstance(text, list) else text
-            plain = caption_in(first)
-            self.reads_more |= plain_name(caption or "") in _NEWER_CAPTIONS or (
-                isinstance(first, str) and plain != first
-            )
-            yield ListedClip(span, plain, own)
+            yield ListedClip(span, caption_in(first), own)
 
     def _holds_times(self, record: dict[str, Any], names: list[str]) -> bool:
         """`from` and `to` may be places or dates. Once they have held times, any other value is a mistake."""
@@ -272,7 +266,7 @@ class Layout:
                 return names, [_span(names, *cells[:2], fps=fps)], False
             cell, units = frames_in(names[0], cells[0]) or cells[0], names * 2
             if plain_name(names[0]) == "cut" and _frame_cut(record):
-                units, self.reads_more = [FRAMES] * 2, True
+                units = [FRAMES] * 2
             if isinstance(cell, list) and all(isinstance(each, list | tuple) and len(each) == 2 for each in cell):
                 return names, [_span(units, *each, fps=fps) for each in cell], True
             if isinstance(cell, list) and len(cell) == 2:
@@ -306,7 +300,7 @@ class Layout:
             return None if self._caption == "off" else column_of(self._caption, keys)
         names = [*(inside + name for name in _CAPTIONS), *_CAPTIONS, "json.caption"]
         names += ["name"] * bool(column_of("contentUrl", keys))  # WebVid
-        return next(filter(None, (column_of(name, keys) for name in (*names, *_NEWER_CAPTIONS))), None)
+        return next(filter(None, (column_of(name, keys) for name in (*names, *_RARE_CAPTIONS))), None)
 
 
 def _frame_cut(columns: Collection[str]) -> str | None:

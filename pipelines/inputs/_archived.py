@@ -15,7 +15,7 @@ from curation.fetch.location import local_path
 from curation.fetch.member import Member, member_of
 from curation.plural import plural
 from pipelines.inputs import _sidecars
-from pipelines.inputs._metadata import Metadata, may_be_metadata, with_former_sidecar
+from pipelines.inputs._metadata import Metadata, may_be_metadata
 from pipelines.inputs._not_footage import Trash, is_trash
 from pipelines.inputs._tree import InArchive
 from pipelines.inputs.folder import Others, _has_videos_name
@@ -62,14 +62,13 @@ class Listing:
             files = self._sidecars_of(name)
             used.update(files)
             apart = metadata.files_apart(tree.path(name), top)
-            own = _sidecars.values_of(files, reading, top)
-            sidecar = _sidecars.values_of(apart | files, reading, top) if apart else own
+            sidecar = _sidecars.values_of(apart | files, reading, top)
             place = None if stored.offset is None else {"offset": stored.offset, "size": stored.size}
             source = Found(self.asked._replace(name=name).uri, stored.size, version=self.version).having(place=place)
             if listed:
-                yield with_former_sidecar(source.having(sidecar=sidecar), own)
+                yield source.having(sidecar=sidecar)
             elif described := metadata.described(source, tree.path(name), top, sidecar):
-                yield with_former_sidecar(described, own)
+                yield described
         for name in self.files:
             if name not in used and self.matches(name) and not metadata.has_used(tree.path(name)):
                 others.add(name)

@@ -13,15 +13,13 @@ from typing import Any
 import duckdb
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from curation.dataset.entries import CAPTION, values_by_span
-from curation.dataset.schema import CONTENT_ID
-from curation.fetch.store_urls import StoreUrl
 from curation.plural import plural
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
-from pipelines.inputs.found import Found, former_digest, tables
+from pipelines.catalog.migrations.inputs import accepted_sources
+from pipelines.inputs.found import Found, tables
 
 CHANGED = "input_changed"
 _AT_ONCE = 1000
@@ -33,14 +31,12 @@ class Parts:
     Attributes:
         types: of the columns that the parts have, by name.
         commas: those of them that are written with a decimal comma.
-        reads_more: whether they hold a caption or a span that 0.6 missed.
         place: what all sources have in `Given.place`.
     """
 
     def __init__(self, con: duckdb.DuckDBPyConnection) -> None:
         self.types: Mapping[str, str] = {}
         self.commas: list[str] = []
-        self.reads_more = False
         self.place: dict[str, Any] = {}
         self._con = con
         con.execute("CREATE TABLE IF NOT EXISTS parts (uri BLOB, part TEXT, digest BIGINT, spans BOOL, place BIGINT)")
@@ -86,7 +82,7 @@ class Parts:
         """After `survey`, find the sources of the dataset whose spans, captions or columns are others now.
 
         Returns rows that take them out of the dataset, so that they are curated again, and what to tell the user.
-        Those that an earlier release curated keep their clips; so do those that may no longer be there.
+        Those without a stored hash keep their clips; so do those that may no longer be there.
         """
         con = self._con
         differing = """
@@ -95,18 +91,14 @@ class Parts:
             WHERE coalesce(hash, 0) != coalesce(now, 0) AND status != 'duplicate'
         """
         again = "(status = 'failed' OR (hash IS NOT NULL AND size_now IS NOT NULL))"
-        changed, kept = [], 0
+        changed, kept = {}, 0
         if con.execute("SELECT 1 FROM parts UNION ALL SELECT 1 FROM done WHERE hash != 0 LIMIT 1").fetchall():
-            changed = con.execute(f"SELECT decode(uri) {differing} AND {again} ORDER BY uri").fetchall()
+            changed = dict(con.execute(f"SELECT decode(uri), coalesce(now, 0) {differing} AND {again}").fetchall())
             ((kept,),) = con.execute(f"SELECT count(*) {differing} AND NOT {again}").fetchall()
-            curated = f"SELECT uri, hash {differing} AND {again} AND status = 'ok'"
-            unchanged = self._only_read_differently(curated, dataset)
-            if self.reads_more and changed:  # an upgrade must not cut videos anew
-                stored = dataset.sources([uri for (uri,) in changed])
-                is_earlier = pc.field("clipmill_version").is_null() & (pc.field("status") == "ok")
-                unchanged.update(stored.filter(is_earlier)["source_uri"].to_pylist())
-            unchanged |= _curated_without_sidecars([uri for (uri,) in changed], dataset)
-            changed, kept = [row for row in changed if row[0] not in unchanged], kept + len(unchanged)
+        accepted = accepted_sources(dataset, changed)
+        for row in accepted:
+            del changed[row["source_uri"]]
+        kept += len(accepted)
         what = "spans, captions or columns"
         said = [f"the {what} of {plural(len(changed), 'video')} have changed; they are curated again"] * bool(changed)
         if changed and self.have_spans():
@@ -117,26 +109,8 @@ class Parts:
                 f"which did not have their present {what}; "
                 "to apply these, curate into a new folder"
             )
-        return [failed_row(uri, CHANGED, f"its {what} have changed", input_hash=-1) for (uri,) in changed], said
-
-    def _only_read_differently(self, differing: str, dataset: Dataset) -> set[str]:
-        """The sources that an earlier release curated, and whose inputs differ only in what it did not read.
-
-        An upgrade must not cut them anew or bring pruned clips back. `differing`: a query of uris and stored hashes.
-        """
-        found = self._con.cursor().execute(
-            f"SELECT decode(uri), hash, list(DISTINCT part) FROM parts JOIN ({differing}) USING (uri) "
-            """GROUP BY uri, hash HAVING bool_or(contains(part, '"former"'))"""
-        )
-        uris = set()
-        while some := found.fetchmany(_AT_ONCE):
-            for uri, stored, parts in some:
-                if reduce(xor, {former_digest(json.loads(part)) for part in parts}) == stored:
-                    uris.add(uri)
-        if not uris:
-            return uris
-        # Those releases stored no content hash. A video that has one got its list after it was curated.
-        return set(dataset.sources(list(uris)).filter(pc.field(CONTENT_ID).is_null())["source_uri"].to_pylist())
+        rows = [failed_row(uri, CHANGED, f"its {what} have changed", input_hash=-1) for uri in sorted(changed)]
+        return rows + accepted, said
 
     def of_pending(self) -> Callable[[bytes], tuple[str, int]]:
         """Gives the parts of a source as JSON, and their hash. It must be asked about all pending uris, in order."""
@@ -161,14 +135,3 @@ class Parts:
         found = self._con.cursor().execute(query)
         while some := found.fetchmany(_AT_ONCE):
             yield from some
-
-
-def _curated_without_sidecars(uris: list[str], dataset: Dataset) -> set[str]:
-    """Return the objects whose sidecars releases up to 0.7 missed, because of a `?` in their key."""
-    suspects = [uri for uri in uris if "?" in uri and StoreUrl.parse(uri)]
-    if not suspects:
-        return set()
-    version = pc.field("clipmill_version")
-    is_earlier = version.is_null() | pc.starts_with(version, "0.7.")
-    was_undescribed = (pc.field("status") == "ok") & (pc.field("input_hash") == 0)
-    return set(dataset.sources(suspects).filter(is_earlier & was_undescribed)["source_uri"].to_pylist())

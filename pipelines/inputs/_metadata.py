@@ -109,7 +109,7 @@ class Metadata:
         clips = table.clips(video) if table else clips
         entries = [(clip.span, columns.values(clip.cells, clip.caption, has_semicolons)) for clip in clips]
         if any(span for span, _ in entries):
-            return source.having(sidecar=sidecar, entries=entries, former={"entries": None})
+            return source.having(sidecar=sidecar, entries=entries)
         listed = entries[0][1] if entries else {}
         if table and CAPTION in listed and listed[CAPTION].split() != sidecar.get(CAPTION, listed[CAPTION]).split():
             self._tell(table.path, "differs", f"its caption of {video} differs from the sidecar's, which is used")
@@ -212,38 +212,29 @@ def with_sidecars(
         has_query = without_query(source.uri) != source.uri
         return local_path(source.uri) or (source.uri if remote and not has_query else None)
 
-    def files(source: Found) -> tuple[Files, Files]:
-        """Those in a folder of captions, and those beside the source."""
+    def files(source: Found) -> Files:
+        """Those in a folder of captions, and then those beside the source."""
         member = member_of(source.uri)
         if member and member.kind == "segments":  # beside the playlist, or else beside its folder
             beside = files_beside(f"{member.archive}/{member.name}", reading, None)
-            return {}, beside or files_beside(member.archive, reading, None)
+            return beside or files_beside(member.archive, reading, None)
         if member and member.kind != "frames":
-            return {}, {}
+            return {}
         uri = member.archive if member else source.uri
         beside = files_beside(uri, reading, listing if remote else None, metadata.suffixes_beside(uri))
         path = path_of(source)
-        return metadata.files_apart(path, top) if path else {}, beside
+        return {**metadata.files_apart(path, top), **beside} if path else beside
 
     left = iter(sources)
     with ThreadPoolExecutor(_THREADS) as pool:
         while some := list(islice(left, 4 * _THREADS)):
             each = map if not remote or local_path(some[0].uri) else pool.map
-            for source, (apart, beside) in zip(some, each(files, some), strict=True):
-                own = values_of(beside, reading) if beside else {}
-                sidecar = values_of({**apart, **beside}, reading) if apart else own
+            for source, found in zip(some, each(files, some), strict=True):
+                sidecar = values_of(found, reading) if found else {}
                 if (path := path_of(source)) is None:
                     yield source.having(sidecar=sidecar)
                 elif described := metadata.described(source, path, top, sidecar):
-                    yield with_former_sidecar(described, own)
-
-
-def with_former_sidecar(source: Found, own: dict[str, Any]) -> Found:
-    """The source with `own` noted as what earlier releases knew of it: the values of the sidecars beside it."""
-    part = source.part or {}
-    if part.get("sidecar", {}) == own:
-        return source
-    return source.having(former=part.get("former", {}) | {"sidecar": own})
+                    yield described
 
 
 def _folders_above(video: str, top: str | None) -> Iterator[str]:

@@ -156,14 +156,11 @@ _PREVIEWS = (
     r"[^/]+\.(fcpbundle|imovielibrary)/[^/]+/(Render Files|Transcoded Media|Analysis Files)/|__Trash/",  # Final Cut
     r"[^/]+\.(lrv|lrf)$|LRV_[\d_]+\.(insv|mp4)$|M4ROOT/SUB/",  # the small copies of GoPro, Insta360, DJI and Sony
 )
-TRASH = rf"(?i)(^|/)({'|'.join((*_DELETED, *_PREVIEWS))})"
-"""Found in the path of a deleted video or a preview. A regular expression that DuckDB reads too."""
-
 _KINDS = {
     "deleted video": re.compile(rf"(?i)(^|/)({'|'.join(_DELETED)})"),
     "preview": re.compile(rf"(?i)(^|/)({'|'.join(_PREVIEWS)})"),
 }
-_ANY = re.compile(TRASH)
+_ANY = re.compile(rf"(?i)(^|/)({'|'.join((*_DELETED, *_PREVIEWS))})")
 
 
 def is_trash(path: str) -> bool:
@@ -194,7 +191,7 @@ class Trash:
 # ----------------------------------------------------------------------------------------------------------------------
 # Files that a downloader or a copy program is still writing, or has abandoned.
 
-UNFINISHED = (
+_UNFINISHED = (
     r"(?i)(\.("
     r"part|partial|part-Frag\d+"  # Firefox, yt-dlp, curl wrappers, Transmission, rclone, old Edge
     r"|crdownload|crswap|opdownload|download|downloading"  # Chromium, Opera, Safari
@@ -202,10 +199,10 @@ UNFINISHED = (
     r"|filepart|dtapart|fdmdownload|xltd|td|mega|incomplete|unfinished|tmp|temp"
     r")|_\.gstmp)+$"
 )
-"""What is appended to the final name. A regular expression that DuckDB reads too."""
+"""What is appended to the final name."""
 
 _NAME = re.compile(
-    UNFINISHED + r"|\.temp\.\w+$"  # yt-dlp, while it joins streams
+    _UNFINISHED + r"|\.temp\.\w+$"  # yt-dlp, while it joins streams
     r"|^\..+\.\w{2,4}\.[A-Za-z0-9]{6}$"  # rsync
     r"|\.\w{2,4}\.[0-9a-f]{8}$"  # the AWS CLI
     r"|^\.pending-\d+-"  # Android

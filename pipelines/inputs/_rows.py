@@ -6,7 +6,6 @@ import re
 import shlex
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from functools import cached_property
 from typing import Any
 
 import pyarrow as pa
@@ -20,7 +19,6 @@ from curation.lists.layout import Layout, ListedClip, Video
 from curation.lists.reader import ListError
 from curation.lists.records import MAY_BE_MORE, Line, Records, file_columns, read_records, split_line
 from curation.plural import plural
-from pipelines.inputs.columns import Columns
 from pipelines.inputs.found import Found, Reading, version_of
 
 _SMALL_BYTES = 64 << 20  # of a Parquet file whose videos are measured, so that a small job is known to be small
@@ -111,21 +109,7 @@ class Rows:
         entries = [(each.span, columns.values(each.cells, each.caption, self._has_semicolons)) for each in clips]
         self._without_spans += not entries
         if entries:
-            former = self._former(row) if self._layout.has_other_spans else None
-            yield source.having(entries=entries if entries != [(None, {})] else None, former=former)
-
-    def _former(self, row: dict[str, Any]) -> dict[str, Any]:
-        """The row as the releases read it that knew only the most common names of time columns."""
-        layout, columns = self._without_times
-        ((_, caption, cells),) = layout.clips(row)
-        values = columns.values(cells, caption, self._has_semicolons)
-        return {"entries": [(None, values)] if values else None}
-
-    @cached_property
-    def _without_times(self) -> tuple[Layout, Columns]:
-        """With columns of their own, which do not become the dataset's."""
-        columns = Columns(self._reading.options.columns, (), lambda sentence: None)
-        return Layout(self._reading.choices._replace(span="off")), columns
+            yield source.having(entries=entries if entries != [(None, {})] else None)
 
     def end(self) -> None:
         """Say what had to be guessed or left out."""
@@ -143,7 +127,6 @@ class Rows:
         if likely and not self._has_captions:
             setting = shlex.quote(f"input.caption={likely[0]}")
             self._reading.say(f"{self._name}: gives no captions; if its column {likely[0]} holds them: --set {setting}")
-        self._reading.reads_more |= self._layout.reads_more
         if self._without_spans:
             self._reading.say(
                 f"{self._name}: left out {plural(self._without_spans, 'row')} whose list of spans is empty"

@@ -63,5 +63,5 @@ def _source(path: str, video: Segmented, reading: Reading) -> Found:
     sizes = [each.size for each in files if each.size is not None]
     size = sum(sizes) if len(sizes) == len(files) else None
     version = combined(*(each.version for each in files))
-    part = {"former": {"files": sorted(map(local_uri, video.belonging))}}
+    part = {"files": sorted(map(local_uri, video.belonging))}
     return Found(Member(KIND, name, local_uri(folder)).uri, size, part, version)

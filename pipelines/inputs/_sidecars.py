@@ -14,8 +14,7 @@ from curation.lists.layout import flattened, plain_name
 from pipelines.inputs.found import Reading
 
 SIDECAR_BYTES = 16 << 20
-_NEWER_SUFFIXES = (".text", ".prompt", ".prompt.txt", ".caption.txt")  # read since 0.7
-SUFFIXES = (".info.json", ".json", *_NEWER_SUFFIXES, ".caption", ".txt")
+SUFFIXES = (".info.json", ".json", ".text", ".prompt", ".prompt.txt", ".caption.txt", ".caption", ".txt")
 """Of two values for one column, the later file's counts."""
 _OTHER_KEYS = ("dense_caption", "captions", "text", "txt", "prompt", "cap")  # of a caption, as in lists
 
@@ -53,7 +52,6 @@ def values_of(files: Files, reading: Reading, archive: str = "") -> dict[str, An
                 cells |= _cells(name, text)
             else:
                 caption = text.strip() or caption
-                reading.reads_more |= name.endswith(_NEWER_SUFFIXES)
         except (ValueError, RecursionError) as error:
             reading.say(f"{archive}{': ' * bool(archive)}{name}: this sidecar is ignored: {error}")
     asked = reading.options.caption
@@ -64,10 +62,10 @@ def values_of(files: Files, reading: Reading, archive: str = "") -> dict[str, An
         written = cells.pop(key)
         caption = (caption or written) if asked == "auto" else written
     if asked == "auto" and not caption and (other := _other_caption_key(cells)):
-        caption, reading.reads_more = caption_in(cells.pop(other)), True
+        caption = caption_in(cells.pop(other))
         reading.say(f"taking captions from {other} in JSON sidecars (see input.caption)")
-    if isinstance(caption, str) and (plain := caption_in(caption)) != caption:
-        caption, reading.reads_more = plain, True
+    if isinstance(caption, str):
+        caption = caption_in(caption)
     return reading.columns.values(cells, None if asked == "off" else caption)
 
 

@@ -5,7 +5,6 @@ again, so these files are read and compared.
 """
 
 import os
-import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from typing import Any, NamedTuple
@@ -27,7 +26,6 @@ from pipelines.inputs.survey import Survey, Touched
 from workers.tasks import in_threads
 
 _THREADS = 8
-_NAMED = 10
 _AT_ONCE = 32  # neighbours share an open archive
 
 Row = dict[str, Any]
@@ -41,10 +39,9 @@ class Changes(NamedTuple):
 
 def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Callable[[int, int], None]) -> Changes:
     """`fps`: of folders of frames. `show` is told how many files of how many have been compared."""
-    touched, changed, finished = work.touched(), set(work.resized()), work.finished_downloads()
-    about_trash = _about_trash(work.curated_trash(), dataset)
-    if not (touched or changed or finished):
-        return Changes([], about_trash)
+    touched, changed = work.touched(), set(work.resized())
+    if not (touched or changed):
+        return Changes([], [])
     sources = dataset.sources([*touched, *changed])
     rows, done = [], 0
     for some in in_threads(_compare, _batches(sources, touched, fps), _THREADS):
@@ -53,24 +50,10 @@ def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Calla
         show(done := done + len(some), len(touched))
     curated = _having(sources.filter(pc.field("status") == "ok"), "source_uri", list(changed))
     remarks = [f"the content of {plural(len(curated), 'video')} has changed; they are curated again"] if curated else []
-    if finished:
-        remarks.append(f"{len(finished)} downloads have finished; the clips of their unfinished files are removed")
-    changed.update(work.copies_of([*changed, *finished]))
+    changed.update(work.copies_of(list(changed)))
     rows = [row for row in rows if row["source_uri"] not in changed]
     rows += [failed_row(uri, CHANGED, "its content has changed") for uri in sorted(changed)]
-    for uri, whole in finished.items():
-        row = failed_row(uri, "duplicate", f"is the unfinished download of {whole}", duplicate_of=whole)
-        rows.append(row | {"status": "duplicate"})
-    return Changes(rows, remarks + about_trash)
-
-
-def _about_trash(uris: list[str], dataset: Dataset) -> list[str]:
-    """An earlier release has curated these. Their clips may have edits, so it is for the user to remove them."""
-    if not uris:
-        return []
-    command = shlex.join(["clipmill", "remove", str(dataset), *uris[:_NAMED]])
-    which = "them" if len(uris) <= _NAMED else f"the first {_NAMED}"
-    return [f"the dataset has clips of {len(uris)} deleted videos or previews; to remove {which}: {command}"]
+    return Changes(rows, remarks)
 
 
 def _having(sources: pa.Table, column: str, values: Sequence[str]) -> pa.Table:

@@ -42,7 +42,7 @@ class Found(NamedTuple):
     uri: str
     size: int | None = None
     part: dict[str, Any] | None = None
-    """See `curation.dataset.entries.Given.loads`. `former`: what earlier releases read instead."""
+    """See `curation.dataset.entries.Given.loads`. A segmented video also has its `files`."""
     version: int | None = None
     """See `curation.fetch.identity`."""
 
@@ -64,8 +64,6 @@ class Reading:
         """Those that were read: `a.txt` is not the caption of `a.mp4` if it is the list that names it."""
         self.pace = Pace()
         """Knows which web servers have asked for a pause."""
-        self.reads_more = False
-        """Whether a caption or a span was read that 0.6 missed."""
         self._silent: set[str] = set()
         self._say, self._said = say, set[str]()
 
@@ -149,13 +147,7 @@ def described(part: dict[str, Any] | None) -> tuple[str | None, int, bool]:
         return None, 0, False
     text = json.dumps(part)
     in_tar = "offset" in part.get("place", ())  # where a member lies is no part of its description
-    left_out = part.keys() & ({"former", "place"} if in_tar else {"former"})
+    left_out = part.keys() & ({"files", "place"} if in_tar else {"files"})
     content = json.dumps({key: part[key] for key in part if key not in left_out}) if left_out else text
     digest = int.from_bytes(hashlib.blake2b(content.encode(), digest_size=7).digest()) if content != "{}" else 0
     return text, digest, any(span for span, _ in part.get("entries", ()))
-
-
-def former_digest(part: dict[str, Any]) -> int:
-    """The `digest` that this part had in the releases that missed its spans or its folder's captions."""
-    former = part | part.get("former", {})
-    return described({key: value for key, value in former.items() if value})[1]

@@ -303,8 +303,6 @@ def _listed(
                 yield _absolute(names, folder)
                 continue
             left = (each for each in rows.sources(records) if owner.owns_row(each.uri))
-            if paired:
-                left = (each.having(former={"entries": None}) for each in left)
             while sources := list(islice(left, _AT_ONCE)):
                 uris = _absolute(pa.chunked_array([[each.uri for each in sources]], pa.string()), folder).to_pylist()
                 yield [each._replace(uri=whole.decode()) for each, whole in zip(sources, uris, strict=True)]

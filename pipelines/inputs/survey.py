@@ -21,7 +21,6 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.scores.score_table import connect
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.inputs._given import CHANGED, Parts
-from pipelines.inputs._not_footage import TRASH, UNFINISHED
 from pipelines.inputs.found import Found
 from pipelines.inputs.partition import Seen
 from pipelines.inputs.removed import NAME as REMOVED
@@ -145,27 +144,6 @@ class Survey:
             WHERE named.version IS NOT NULL AND named.version IS DISTINCT FROM done.version
         """
         return {_text(uri): Touched(*rest) for uri, *rest in self._rows(sql)}
-
-    def finished_downloads(self) -> dict[str, str]:
-        """For each unfinished download that an earlier release curated, the complete file, if the inputs have it."""
-        sql = f"""
-            WITH partial AS (
-                SELECT uri, encode(regexp_replace(decode(uri), '{UNFINISHED}', '')) AS whole FROM done
-                WHERE status = 'ok' AND regexp_matches(decode(uri), '{UNFINISHED}')
-            )
-            SELECT uri, whole FROM partial ANTI JOIN named USING (uri) WHERE whole IN (SELECT uri FROM named)
-        """
-        return {_text(uri): _text(whole) for uri, whole in self._rows(sql)}
-
-    def curated_trash(self) -> list[str]:
-        """Uris of the deleted videos and previews that have clips, unless an input names them or a copy of them."""
-        sql = """
-            SELECT decode(uri) FROM done ANTI JOIN named USING (uri)
-            WHERE clips > 0 AND regexp_matches(decode(uri), ?) AND decode(uri) NOT IN (
-                SELECT duplicate_of FROM done SEMI JOIN named USING (uri) WHERE duplicate_of IS NOT NULL
-            )
-        """
-        return sorted(uri for (uri,) in self._con.execute(sql, [TRASH]).fetchall())
 
     def curated_examples(self, start: str) -> list[str]:
         """Return a few inputs that earlier runs have read, whose path or URL, or that of their archive, begins so."""
@@ -292,7 +270,7 @@ def _leave_out_removed(named: Named, removed: list[str], dataset: Dataset) -> No
 
 
 def _leave_out_curated_in_parts(named: Named, removed: list[str]) -> None:
-    """Earlier releases curated each file of a segmented video alone. Its footage must not come twice, or come back."""
+    """Where the dataset has single files of a segmented video, their footage must not come twice, or come back."""
     con = named.con
     streams = """
         SELECT uri, part FROM parts SEMI JOIN listed USING (uri)
@@ -300,7 +278,7 @@ def _leave_out_curated_in_parts(named: Named, removed: list[str]) -> None:
     """
     if not (videos := con.execute(streams).fetchall()) or not con.execute("FROM stored LIMIT 1").fetchall():
         return
-    pairs = [(uri, file) for uri, part in videos for file in json.loads(part).get("former", {}).get("files", ())]
+    pairs = [(uri, file) for uri, part in videos for file in json.loads(part).get("files", ())]
     con.register("segments", pa.table([[uri for uri, _ in pairs], [file for _, file in pairs]], _SEGMENTS))
     known = "SELECT decode(uri) FROM stored WHERE clips > 0 UNION ALL SELECT unnest(?::VARCHAR[])"
     sql = f"DELETE FROM listed WHERE uri IN (SELECT uri FROM segments WHERE file IN ({known}))"

@@ -12,6 +12,7 @@ from curation.plural import plural
 from curation.scorers.captions.fields import is_field
 from curation.scoring.plan import columns_of
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.migrations.inputs import UNCOMPARED
 from pipelines.errors import Refused
 from pipelines.inputs.changed_files import changed_files
 from pipelines.inputs.columns import widest
@@ -63,7 +64,6 @@ def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
     named.pace, named.parts.commas = reading.pace, reading.columns.commas
     named.parts.place = {SKIP: True} if spec.input.opt_out == "skip" else {}
     named.seen, named.hashes_secrets = reading.owner.seen, reading.owner.hashes_secrets
-    named.parts.reads_more = reading.reads_more
     if named and (unseen := reading.columns.unseen()):
         if spec.input.partition is None:
             raise Refused(f"input.columns: no list or sidecar has the column {min(unseen)!r}")
@@ -138,6 +138,7 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
         work = survey(named, dataset, spec.input.retry_failed)
         duplicates = find_duplicates(work.alike, work.curated)  # they are pending now, and may be copies of each other
         named.remarks += named.parts.borrow({copy: first for copy, first in duplicates.items() if copy not in known})
+    dataset.storage.remove(UNCOMPARED)
     work.duplicates = duplicates
     return work
 

@@ -98,6 +98,7 @@ def test_its_choices_follow_other_spans_and_its_folder_follows_a_move(place: Pat
 
     before = [(clip.start_frame, clip["frames"], clip.caption) for clip in clips("spans", 0)]
     cropped = clips("spans", 1)[0]
+    run("curate", place / "spans.yaml")  # the first run after the upgrade takes the list as it is
     with (place / "spans.csv").open("a") as listed:  # one more span gives all clips of the video new ids
         listed.write("videos/0.mp4,0,0.5,too short\nvideos/1.mp4,0,0.5,too short\n")
     run("curate", place / "spans.yaml")

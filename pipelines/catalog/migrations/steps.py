@@ -11,6 +11,7 @@ from curation.data_files import read_yaml
 from curation.dataset.job_inputs import JobInputs, input_folders
 from curation.lists.layout import plain_name
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.migrations.inputs import UNCOMPARED, mark_inputs
 from pipelines.catalog.scores.clip_ids import id_numbers
 
 Record = dict[str, Any]
@@ -82,5 +83,6 @@ STEPS = {
     4: Step("cache/marks.json", _marks_by_number),
     5: Step(".inputs.json", _inputs_of_job, creates=True),
     6: Step("job.yaml", _percentages_of_all_clips),
+    7: Step(UNCOMPARED, mark_inputs, creates=True),
 }
 """By the format that each leads to."""

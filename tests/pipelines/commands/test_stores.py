@@ -85,9 +85,10 @@ def test_a_video_whose_sidecar_an_earlier_release_missed_keeps_its_clips(s3_buck
         with monkeypatch.context() as earlier:
             earlier.setattr("curation.source._stage.__version__", "0.7.0")
             earlier.setattr("pipelines.inputs._metadata.files_beside", lambda *_: {})
-            sources = curate(spec).sources()
+            sources = curate(spec).sources().drop_columns("input_hash")
+        (tmp_path / "out/format.json").unlink()
         shown = []
-        assert curate(spec, show=shown.append).sources() == sources
+        assert curate(spec, show=shown.append).sources().drop_columns("input_hash") == sources
     assert any("1 video keeps the clips of an earlier run" in line for line in shown[-1].warnings)
 
 

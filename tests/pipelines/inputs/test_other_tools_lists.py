@@ -17,7 +17,7 @@ from curation.lists.reader import read_list
 from model.data.shards import find_shards
 from pipelines.api.whole_job import curate
 from pipelines.errors import Refused
-from tests.pipelines.job.described import described, filled, packed
+from tests.pipelines.job.described import as_of_a_release, described, filled, packed
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 
@@ -180,7 +180,6 @@ def test_an_upgrade_does_not_cut_a_video_anew_for_what_it_now_reads(tmp_path):
     keys = {"scores": {"text": "off", "motion": "off"}, "shards": {"write": False}}
     with in_process():
         before = curate(job(listed, tmp_path / "out", input={"uris": [str(listed)], "span": "off"}, **keys)).clips()
-        for path in (tmp_path / "out/sources").glob("*.parquet"):
-            pq.write_table(pq.read_table(path).drop_columns("clipmill_version"), path)
+        as_of_a_release(tmp_path / "out")
         assert curate(job(listed, tmp_path / "out", **keys), show=shown.append).clips() == before
     assert any("curate into a new folder" in line for line in shown[-1].warnings)

@@ -85,17 +85,6 @@ def test_unfinished_downloads_are_left_out(tmp_path: Path, videos: list[bytes]) 
     assert names(tmp_path / "a.mp4.part") == names(tmp_path / "*.mp4.part") == ["a.mp4.part"]
 
 
-def test_an_unfinished_download_that_was_curated_goes_when_it_is_complete(
-    tmp_path: Path, videos: list[bytes], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    folder = filled(tmp_path / "in", {"a.mp4.part": videos[0]})
-    with monkeypatch.context() as patch:
-        patch.setattr("pipelines.inputs._not_footage.unfinished", lambda *_: set())  # as earlier releases
-        assert run(folder, tmp_path / "out")[0] == [(30,)]
-    (folder / "a.mp4.part").unlink()
-    assert run(filled(folder, {"a.mp4": videos[1]}), tmp_path / "out")[0] == [(31,)]
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("stored", ["now", "by an earlier release"])
 def test_other_content_of_the_same_size_is_curated_again(tmp_path: Path, videos: list[bytes], stored: str) -> None:

@@ -6,10 +6,7 @@ from uuid import uuid4
 import fsspec
 import pytest
 
-from pipelines.api.whole_job import curate
 from tests.pipelines.job.described import described, filled, packed
-from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import job, write_short_films
 
 DELETED = [
     ".trashed-1700000000-clip.mp4",
@@ -69,16 +66,3 @@ def test_a_glob_leaves_them_out_unless_it_asks_for_them(tmp_path: Path) -> None:
         "list.txt",
     ):
         assert len(described(tmp_path / asked)) == 1, asked
-
-
-def test_a_dataset_that_has_deleted_videos_keeps_them_and_says_how_to_remove_them(tmp_path: Path) -> None:
-    videos = write_short_films(tmp_path / "v", 2)
-    deleted = (videos / "001.mp4").rename(videos / ".trashed-1-a.mp4")
-    spec, warnings = job(videos, tmp_path / "out", scores={"text": "off", "motion": "off"}), set()
-    with in_process():
-        with pytest.MonkeyPatch.context() as as_released:
-            as_released.setattr("pipelines.inputs._not_footage.is_trash", lambda path: False)
-            before = curate(spec).clips()
-        assert curate(spec, show=lambda progress: warnings.update(progress.warnings)).clips().equals(before)
-    assert len(before) == 2
-    assert any(each.endswith(f"to remove them: clipmill remove {tmp_path}/out {deleted}") for each in warnings)

@@ -11,6 +11,7 @@ import pyarrow.parquet as pq
 from curation.dataset.entries import Given
 from curation.dataset.schema import CONTENT_ID
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.migrations.run import FORMAT_FILE
 from pipelines.inputs.survey import survey
 from pipelines.job._inputs import read_inputs
 from pipelines.spec import parse_spec
@@ -32,9 +33,10 @@ def described(uri: Path | str, said: list[str] | None = None, **keys: Any) -> di
 
 
 def as_of_a_release(dataset: Path) -> None:
-    """Take the content hash out of a dataset's sources, as the releases stored none."""
+    """Take out of a dataset what 0.4 did not store."""
+    (dataset / FORMAT_FILE).unlink()
     for path in (dataset / "sources").glob("*.parquet"):
-        pq.write_table(pq.read_table(path).drop_columns(CONTENT_ID), path)
+        pq.write_table(pq.read_table(path).drop_columns([CONTENT_ID, "clipmill_version"]), path)
 
 
 def filled(folder: Path, files: dict[str, bytes]) -> Path:
