@@ -226,7 +226,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
         note(line)
     with running(kept=f"; {KEPT}") as show, naming_odd_spaces(spec.input.uris, Refused):
         dataset = work(spec, address, show)
-    console = Console(highlight=False)
+    console = Console(highlight=False, markup=False, emoji=False)
     decided = read_decision(dataset, spec.decision.name)
     kept = (spec.decision.name, decided["clips"]["kept"], decided["seconds"]["kept"])
     candidates = decided["clips"]["candidates"], decided["seconds"]["candidates"]

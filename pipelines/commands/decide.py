@@ -27,6 +27,7 @@ from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.decisions.files import (
     bounds_of,
     check_name,
+    names,
     outdated,
     read_decision,
     saved_name,
@@ -41,7 +42,16 @@ from pipelines.catalog.tables.read import raise_if_damaged
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND
 from pipelines.catalog.words.filters import recorded_filters
-from pipelines.catalog.words.formatting import by_hand_words, clock, count, counted, percent, repair_words, rule_words
+from pipelines.catalog.words.formatting import (
+    by_hand_words,
+    clock,
+    count,
+    counted,
+    percent,
+    repair_words,
+    rule_words,
+    some_of,
+)
 from pipelines.catalog.words.formatting import size as file_size
 from pipelines.catalog.words.reasons import reason_words
 from pipelines.commands import _sampling, _versions, trainer_folder
@@ -300,8 +310,7 @@ def export_command(
             err=True,
         )
     _warn_if_incomplete(where)
-    if words := by_hand_words(read_decision(where, name)):
-        click.echo(f"decision {name}: {words}")
+    click.echo(_taken_decision(where, name))
     if to_trainer:
         trainer_folder.run(where, name, for_trainer)
         return
@@ -337,6 +346,19 @@ def export_command(
         click.echo(f"{counted(made['errors'], 'clip')} could not be exported: see {listed}", err=True)
     if made["errors"] or made.get("damaged_holds"):
         sys.exit(1)
+
+
+def _taken_decision(dataset: Dataset, name: str) -> str:
+    """Say which decision an export takes, and which others it could."""
+    record = read_decision(dataset, name)
+    clips = record["clips"]
+    words = [
+        f"decision {name}: {count(clips['kept'])} of {counted(clips['candidates'], 'clip')}",
+        by_hand_words(record),
+    ]
+    if others := [each for each in names(dataset) if each != saved_name(dataset, name)]:
+        words.append(f"--decision takes another: {some_of(others)}")
+    return "; ".join(filter(None, words))
 
 
 @click.command("report")

@@ -13,6 +13,7 @@ from curation.fetch.archives import Archive, Stored
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import local_path
 from curation.fetch.member import Member, member_of
+from curation.fetch.signature import HEAD_BYTES, is_animated_webp
 from curation.plural import plural
 from pipelines.inputs import _sidecars
 from pipelines.inputs._metadata import Metadata, may_be_metadata
@@ -32,6 +33,7 @@ class Listing:
     asked: Member
     files: dict[str, Stored] = field(default_factory=dict)
     sidecars: dict[str, bytes | str] = field(default_factory=dict)
+    animated: set[str] = field(default_factory=set)  # the WebP files that are videos
     remarks: list[str] = field(default_factory=list)
     error: str | None = None
     version: int | None = None
@@ -53,7 +55,9 @@ class Listing:
         top, tree = self.asked.archive, InArchive(self.asked.archive, self.sidecars)
         metadata = Metadata(reading, tree)
         for name, stored in self.files.items():
-            if not (self.matches(name) and (_has_videos_name(name) or name == self.asked.name)):
+            if not (
+                self.matches(name) and (_has_videos_name(name) or name in self.animated or name == self.asked.name)
+            ):
                 continue
             used.add(name)
             if not listed and is_trash(name) and not is_trash(f"{self.asked.name}/") and name != self.asked.name:
@@ -104,6 +108,8 @@ def _listing(asked: Member, reading: Reading) -> Listing:
             for member in archive.members():
                 repeated += member.name in found.files
                 found.files[member.name] = member
+                if member.name.lower().endswith(".webp") and is_animated_webp(archive.read(member, HEAD_BYTES)):
+                    found.animated.add(member.name)
                 if reading.options.sidecars and _may_describe(member.name):
                     found.sidecars[member.name] = data = _sidecar(archive, member)
                     if (held := held + len(data)) > _SIDECARS_BYTES:

@@ -27,13 +27,16 @@ from curation.fetch.failures import describe_failure
 from curation.fetch.identity import source_id
 from curation.fetch.input_policy import Forbidden, check_allowed, enforce
 from curation.fetch.location import (
+    escaped,
     expand_braces,
     file_system,
+    is_glob,
     is_web,
     local_path,
     local_uri,
     on_disk,
     readable,
+    split_at_pattern,
     with_lower_scheme,
     without_query,
 )
@@ -176,7 +179,7 @@ def _is_there(uri: str) -> bool:
     try:
         check_allowed(whole)
         fs, path = file_system(whole)
-        return bool(fs.exists(path) or (any(character in path for character in "*?[") and fs.glob(path)))
+        return bool(fs.exists(path) or (is_glob(path) and fs.glob(escaped(fs, path))))
     except Exception:  # object stores have their own kinds
         return True
 
@@ -193,7 +196,7 @@ def _expand(uri: str, reading: Reading, metadata: Metadata, skip: str | None) ->
     except Exception as error:  # no such protocol, its package is missing, an archive that is none
         raise InputError(f"input: {uri}: {error or type(error).__name__}") from None
     name = without_query(whole)
-    is_list, pattern = bool(suffix_of(name)), any(character in without_query(path) for character in "*?[")
+    is_list, pattern = bool(suffix_of(name)), is_glob(split_at_pattern(fs, without_query(path))[1])
     try:
         if pattern and not fs.exists(path):
             matches = globbed(whole)

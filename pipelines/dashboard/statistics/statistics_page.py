@@ -4,7 +4,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 from nicegui import ui
 
@@ -87,7 +87,7 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View, base: str = ""
     folds = [fold for fold in _folds(dataset, told, view, others, link) if fold.content.strip()]
 
     def choose(event: Any) -> None:
-        ui.navigate.to(f"/d/{dataset.name}/statistics?{urlencode({'decision': event.value})}")
+        ui.navigate.to(f"/d/{quote(dataset.name)}/statistics?{urlencode({'decision': event.value})}")
 
     with ui.element("div").classes("top choice"):
         choice = ui.select(told.decisions, label="Decision", value=view.saved, on_change=choose)
@@ -118,7 +118,7 @@ def _query_of(tier: Tier) -> str:
 
 
 def _link(dataset: OpenDataset, told: Told, base: str) -> str:
-    return "" if told.is_preview else f"{base}/d/{dataset.name}"  # the other pages do not know the job's filters
+    return "" if told.is_preview else f"{base}/d/{quote(dataset.name)}"  # the other pages do not know the job's filters
 
 
 def _overview(dataset: OpenDataset, told: Told, view: View, link: str) -> str:

@@ -27,7 +27,7 @@ def folder(tmp_path):
     return folder
 
 
-@pytest.mark.parametrize("place", ["folder", "store"])
+@pytest.mark.parametrize("place", ["folder", "zip", "store"])
 def test_it_is_curated_with_its_frames_and_caption(folder, tmp_path, place):
     with zipfile.ZipFile(tmp_path / "a.zip", "w") as archive:
         for path in folder.iterdir():

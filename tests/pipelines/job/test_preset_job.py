@@ -60,8 +60,8 @@ def test_the_summarys_advice_changes_the_jobs_own_decision_and_its_shards(tmp_pa
             return run("curate", video, "-o", out)
 
     def follow(advice, summary):
-        for command in re.search(f"{advice}: (.*)", summary)[1].split(" && "):
-            run(*shlex.split(command)[1:])
+        commands = re.search(f"{advice}: (.*)", summary)[1].split(" && ")
+        return "".join(run(*shlex.split(command)[1:]) for command in commands)
 
     def delivered():
         return len(clipmill.open(out, "default")), len(list(out.glob("shards/default/*.tar")))
@@ -71,11 +71,11 @@ def test_the_summarys_advice_changes_the_jobs_own_decision_and_its_shards(tmp_pa
     assert delivered() == (0, 0)
     with in_process(), pytest.warns(UserWarning, match="No clip is kept"):
         clipmill.curate(video, out, progress=False)
-    follow("To keep them all", said)
+    assert "\ndecision default: 1 of 1 clip\n" in follow("To keep them all", said)
     assert delivered() == (1, 1)
     said = curate()
     assert delivered() == (1, 1)
-    follow("Apply it", said)
+    assert "\ndecision default: 0 of 1 clip\n" in follow("Apply it", said)
     assert delivered() == (0, 0)
 
 
