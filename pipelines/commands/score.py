@@ -26,8 +26,8 @@ from pipelines.spec.changes import named_scorers, resolve
     "--only",
     type=click.Choice(["uncaptioned", "corrected", "old-fingerprints", "flawed-captions"]),
     help="Score only the clips that have no caption (a typed one counts), or only the corrected ones. "
-    "old-fingerprints: give the clips from before 0.6 signatures, which changes which copies are kept. "
-    "flawed-captions: write the flawed captions from before 0.8 again.",
+    "old-fingerprints: give signatures to the clips that lack one, which changes which copies are kept. "
+    "flawed-captions: write the flawed captions again that were never checked.",
 )
 @click.option(
     "--address", metavar="HEAD:PORT", help="Run on this Ray cluster (default: RAY_ADDRESS, else this machine)."

@@ -51,7 +51,7 @@ def find_gaps(spec: Spec, scores: Scores) -> Gaps:
     """The gaps for the job's preset."""
     if not scores.ungated:
         return Gaps()
-    preset, decision = version_in(spec.output, spec.decision.preset_name, {}), spec.decision
+    preset, decision = version_in(spec.output, spec.decision.preset_name), spec.decision
     rules = {name: rule for name, rule in preset["rules"].items() if decision.rules.get(name) == rule}
     crops = decision.crop == "auto"
     if crops and "crop" in preset and _CROP not in decision.rules:
@@ -97,7 +97,7 @@ def _extending_preset(spec: Spec) -> Spec:
             rules[OVERLAYS] = decision.rules[OVERLAYS]
         return rules | {AMONG: rules_of(preset[EXTENDS]) if EXTENDS in preset else None}
 
-    preset = rules_of(version_in(spec.output, decision.preset_name, {}))
+    preset = rules_of(version_in(spec.output, decision.preset_name))
     return spec.with_decision(rules={**decision.rules, AMONG: preset})
 
 

@@ -18,7 +18,7 @@ from curation.storage import attempts, locks
 from curation.storage.storage import DESKTOP_FILES, Storage
 from curation.stored_records import NewerFormat
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.migrations.run import FORMAT_FILE, read_migrated
+from pipelines.catalog.migrations.run import CREATED_FILES, read_migrated
 from pipelines.catalog.tables.locks import TABLES_LOCK, tables_locked
 from pipelines.catalog.tables.unfinished import JOB
 from pipelines.catalog.transaction import transaction
@@ -28,9 +28,10 @@ from pipelines.job.status.live import NAME as LIVE
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.former_models import with_text_detector
+from pipelines.spec.presets import store_preset
 
 _T = TypeVar("_T")
-_IGNORED = (FORMAT_FILE, TABLES_LOCK, locks.NAME, attempts.PREFIX, *DESKTOP_FILES)
+_IGNORED = (*CREATED_FILES, TABLES_LOCK, locks.NAME, attempts.PREFIX, *DESKTOP_FILES)
 
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
 _FREE_KEYS = (
@@ -52,9 +53,6 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
     storage = _output(spec)
     try:
         spec = with_text_detector(spec).with_input(retry_failed=False)
-        spec = spec.model_copy(
-            update={"decision": spec.decision.model_copy(update={"preset": spec.decision.preset_name})}
-        )
         storage.make_folder()
         if storage.exists(PARTS):
             raise Refused(
@@ -68,7 +66,8 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
             former = _former_job(spec, storage, add)
             if former and spec.clips.min < former.clips.min:
                 note_lowered(storage, former.clips.min, spec.clips.min)
-            storage.write("job.yaml", spec.as_yaml().encode())
+            storage.write("job.yaml", spec.with_decision(preset=spec.decision.preset_name).as_yaml().encode())
+            store_preset(storage, spec)
     except ValueError as error:
         raise Refused(f"{spec.output}/job.yaml is not YAML ({error})") from None
     except OSError as error:
@@ -172,9 +171,7 @@ def traceless(spec: Spec) -> Iterator[None]:
         with suppress(OSError, Refused):
             with locked(storage):  # else another run is at work here by now
                 if not storage.list("sources"):
-                    storage.remove(FORMAT_FILE)
-                    storage.remove("job.yaml")
-                    storage.remove(LIVE)
+                    storage.each(storage.remove, (*CREATED_FILES, "job.yaml", LIVE))
                     discard_steps(storage)
             if made:
                 os.rmdir(storage.path())  # fails, and should, where anything is left

@@ -51,8 +51,8 @@ def _checked_reference(text: str) -> str:
 class Spec(_Section):
     """A job. `input` and `output` may be given on the command line instead."""
 
-    version: Literal[1] = 1
-    """Version of the spec format."""
+    version: Literal[1, 2] = 2
+    """Version of the spec format. Both mean the same; a resolved spec has 2, so that no older Clipmill runs it."""
     input: Input
     output: str = Field(default="clipmill-out", min_length=1)
     """Folder or URL of the dataset."""
@@ -296,6 +296,8 @@ class Spec(_Section):
     def as_yaml(self, *, defaults: bool = True) -> str:
         """The resolved spec: every default written out, or only the keys that were set."""
         data = self.model_dump(mode="json", exclude_unset=not defaults)
+        if defaults:
+            data["version"] = 2
         text = yaml.safe_dump(data, sort_keys=False, allow_unicode=True)
         return text if "\x85" not in text else yaml.safe_dump(data, sort_keys=False)  # PyYAML reads it as a space
 

@@ -1,5 +1,6 @@
 """Ready-made rules for a job's decision. A dataset keeps its preset, in the version that it was made with."""
 
+import json
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -8,13 +9,17 @@ from curation.rules import presets
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG
 from curation.scorers.overlays.scorer import Overlays
+from curation.storage.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.words.formatting import some_of
 from pipelines.spec._job import Spec
 from pipelines.spec._reading import SpecError, parse_spec
-from pipelines.spec.changes import resolve, stored_job
+from pipelines.spec.changes import resolve
 from pipelines.spec.earlier_job import earlier_dataset
 from pipelines.spec.sections import NEWEST
 
+PRESET_FILE = ".preset.json"
 Preset = Mapping[str, Any]
 """A preset's YAML data."""
 
@@ -35,7 +40,7 @@ def with_preset(spec: Spec, say: Callable[[str], object] = lambda line: None) ->
         spec = _without_former_preset(spec, stored)
     adopts, name = spec.decision.preset.endswith(NEWEST), spec.decision.preset_name
     newest = presets.read(name)
-    kept = version_in(dataset, name, spec.decision.rules)
+    kept = version_in(dataset, name)
     if stored and stored.decision.preset_name == name:
         kept = _as_applied(kept, stored)
         if stored.decision.rules.get(AMONG) == {} and not adopts:  # its percentages stay of all clips
@@ -66,7 +71,7 @@ def _stored_spec(dataset: str) -> Spec | None:
 
 def _own_rules(stored: Spec) -> dict[str, Any]:
     """Return the rules of a dataset's job that are not from its preset."""
-    preset = version_in(stored.output, stored.decision.preset_name, {})
+    preset = version_in(stored.output, stored.decision.preset_name)
     not_own = preset["rules"] | {AMONG: {}}
     return {score: rule for score, rule in stored.decision.rules.items() if rule != not_own.get(score)}
 
@@ -105,28 +110,23 @@ def _as_applied(preset: Preset, stored: Spec) -> Preset:
     return {"rules": rules, "on_error": preset["on_error"]}
 
 
-def version_in(dataset: str, name: str, own_rules: Mapping[str, Any]) -> Preset:
-    """Return the version of a preset that the rules in a dataset's `job.yaml` are from; the newest if it has none.
-
-    Args:
-        own_rules: those that replace the preset's in this run. They say the least about the version.
-    """
-    versions = presets.versions(name)
+def version_in(dataset: str, name: str) -> Preset:
+    """Return a preset as a dataset has it, or the newest version if it has another or none. Raises SpecError."""
     try:
-        decision = stored_job(dataset)["decision"]
-        stored = dict(decision["rules"])
-    except (SpecError, KeyError, TypeError, ValueError):  # no job, or `open_output` names what is wrong with it
-        return versions[-1]
+        storage = Storage(dataset)
+        stored = parse_record(dict, read_migrated(storage, PRESET_FILE), storage.url(PRESET_FILE))
+    except DamagedRecord as error:
+        raise SpecError(f"{error}; restore it, or delete it to take the newest version of the preset") from None
+    except (OSError, ValueError, ImportError):  # no job, or `open_output` names what is wrong with it
+        stored = {}
+    return stored.get(name) or presets.read(name)
 
-    def distance(version: Preset) -> tuple[int, int, int]:
-        differing = {score for score, rule in stored.items() if version["rules"].get(score) != rule}
-        return len(differing - own_rules.keys()), len(differing), len(version["rules"].keys() - stored.keys())
 
-    nearest = min(reversed(versions), key=distance)
-    if "preset" in decision:
-        return nearest if decision["preset"] == name else versions[-1]
-    shared = [score for score, rule in nearest["rules"].items() if stored.get(score) == rule]  # 0.3 stored no name
-    return nearest if 2 * len(shared) > len(nearest["rules"]) else versions[-1]
+def store_preset(storage: Storage, spec: Spec) -> None:
+    """Note in a job's dataset which version of its preset it has."""
+    name, adopts = spec.decision.preset_name, spec.decision.preset.endswith(NEWEST)
+    preset = presets.read(name) if adopts else version_in(earlier_dataset(spec), name)
+    storage.write(PRESET_FILE, json.dumps({name: preset}).encode())
 
 
 def _changes(before: Preset, after: Preset) -> dict[str, str]:

@@ -8,7 +8,7 @@ import yaml
 
 TEMPLATE = """\
 # A clipmill job. Every key but `input` may be left out; the values here are the defaults.
-version: 1
+version: 2
 input:
   uris: [videos/]         # files, folders, globs, lists (.csv .xlsx .txt .parquet ...); local paths or URLs (s3://...)
   column: uri             # column of the lists that names the source

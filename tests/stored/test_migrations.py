@@ -16,6 +16,8 @@ from pipelines.catalog.migrations.run import FORMAT_FILE, migrate, read_migrated
 from pipelines.catalog.migrations.steps import STEPS
 from pipelines.catalog.transaction import transaction
 from pipelines.commands.main import main
+from pipelines.spec.changes import stored_job
+from pipelines.spec.presets import version_in
 from tests.stored.stored import HERE
 
 ARCHIVES = sorted(HERE.rglob("*.tar.xz"))
@@ -71,6 +73,15 @@ def test_the_first_write_stores_what_readers_got_and_a_second_migration_changes_
         storage.remove(FORMAT_FILE)
         migrate(storage)
         assert files_of(storage) == expected
+
+
+@pytest.mark.parametrize("archive", sorted(HERE.glob("preset/*.tar.xz")), ids=lambda path: path.name[:7])
+def test_a_dataset_gets_the_preset_of_its_release_and_a_job_that_no_release_runs(archive, tmp_path):
+    out = str(datasets_in(archive, tmp_path)[0])
+    job, preset = stored_job(out), version_in(out, "clean")["rules"]
+    own = {score for score, rule in job["decision"]["rules"].items() if rule != preset.get(score)}
+    assert own == {"slideshow", "split_screen"}
+    assert job["version"] == 2
 
 
 @pytest.mark.parametrize("tables", [False, True])

@@ -64,6 +64,21 @@ def test_adding_and_scoring_keep_them_too_and_adopting_says_what_changes(place: 
     assert (clip_ids(out, "default"), filters(out)["sharpness"]["min"]) == (adopted, newest)
 
 
+@pytest.mark.parametrize("release", ["3bdbaa6"])
+def test_a_dataset_keeps_a_version_of_its_preset_that_no_list_has(place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    out, read = place / "dataset", presets.read
+
+    def with_black(limit: float) -> None:
+        changed = read("clean") | {"rules": read("clean")["rules"] | {"black": {"max": limit}}}
+        monkeypatch.setattr(presets, "read", lambda name: changed if name == "clean" else read(name))
+
+    with_black(0.2)
+    run(*CURATE, "-o", out, "--preset", "clean@newest")
+    with_black(0.3)
+    assert NEWER in run(*CURATE, "-o", out)
+    assert filters(out)["black"]["max"] == 0.2
+
+
 @pytest.mark.parametrize("release", ["1df1ced"])
 @pytest.mark.parametrize("folder", [pytest.param("parts/1", marks=pytest.mark.long), "elsewhere/1"])
 def test_partitions_from_both_sides_of_an_upgrade_merge_with_the_earlier_rules(place: Path, folder: str) -> None:

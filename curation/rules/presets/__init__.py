@@ -38,13 +38,6 @@ def read(name: str) -> dict[str, Any]:
     return base | data | {"rules": base["rules"] | data["rules"], EXTENDS: base}
 
 
-def versions(name: str) -> list[dict[str, Any]]:
-    """The preset as each release had it, oldest first, and at last as it is now. Raises RulesError."""
-    parent = __name__.rpartition(".")[0]
-    released = read_yaml((files(parent) / "released_presets.yaml").read_bytes())
-    return [*released.get(name, {}).values(), read(name)]
-
-
 def on_top_of(earlier: Rules, later: Rules) -> Rules:
     """Both sets of rules. Manual choices, balancing and the split belong to one decision, and are not taken over."""
     rules = {rule.score: rule for rule in earlier.filters().rules}

@@ -265,11 +265,8 @@ def remove_unlisted_parts(dataset: Dataset) -> None:
 
 
 def copy_record(dataset: Dataset, name: str) -> None:
-    """Write the YAML file from the Parquet file; again, if an earlier release, which takes no lock, replaced that."""
-    written = None
-    while (record := _record(dataset, name)) != written:
-        dataset.storage.write(f"decisions/{name}.yaml", record)
-        written = record
+    """Write the YAML file from the Parquet file."""
+    dataset.storage.write(f"decisions/{name}.yaml", _record(dataset, name))
 
 
 def write_parquet(

@@ -16,6 +16,8 @@ from pipelines.catalog.dataset import Dataset, is_dataset
 from pipelines.catalog.migrations.steps import STEPS, Step
 
 FORMAT_FILE = "format.json"
+CREATED_FILES = (FORMAT_FILE, *(step.file for step in STEPS.values() if step.creates))
+"""Those that a transaction can leave in the folder of a job that has not begun."""
 
 
 def stored_format(storage: Storage) -> int:

@@ -12,6 +12,7 @@ from curation.dataset.job_inputs import JobInputs, input_folders
 from curation.lists.layout import plain_name
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.migrations.inputs import UNCOMPARED, mark_inputs
+from pipelines.catalog.migrations.presets import preset_of_job
 from pipelines.catalog.scores.clip_ids import id_numbers
 
 Record = dict[str, Any]
@@ -77,6 +78,11 @@ def _percentages_of_all_clips(job: Record, dataset: Dataset) -> Record | None:
     return job | {"decision": decision | {"rules": rules | {"percentages_among": {}}}}
 
 
+def _refused_by_older_versions(job: Record, _: Dataset) -> Record | None:
+    """Up to 0.11, no release reads `format.json`. None of them runs, scores or merges a job of version 2."""
+    return job | {"version": 2} if job.get("version", 1) == 1 else None
+
+
 STEPS = {
     2: Step(".job-filters.json", _filters_of_finished_job, creates=True),
     3: Step("partition.json", _partition_by_whole_urls),
@@ -84,5 +90,7 @@ STEPS = {
     5: Step(".inputs.json", _inputs_of_job, creates=True),
     6: Step("job.yaml", _percentages_of_all_clips),
     7: Step(UNCOMPARED, mark_inputs, creates=True),
+    8: Step(".preset.json", preset_of_job, creates=True),
+    9: Step("job.yaml", _refused_by_older_versions),
 }
 """By the format that each leads to."""

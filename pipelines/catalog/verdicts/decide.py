@@ -167,7 +167,7 @@ def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None
 
 def _check_masks(scores: Scores) -> None:
     if scores.measured[scores.score("crop_area").name].scored and not can_mask(scores):
-        fact = f"{OVERLAYS}: this dataset was scored by a version before 0.5, which did not store overlay positions"
+        fact = f"{OVERLAYS}: this dataset's clips have no overlay positions"
         raise RulesError(Advised(fact, "; `clipmill score DATASET` adds that", "complete"))
 
 

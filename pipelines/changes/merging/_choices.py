@@ -256,8 +256,7 @@ def _earliest_partitions_first(members: Sequence[Member]) -> list[Member]:
     if len(names) > 1:
         return list(members)
     (name,) = names
-    versions = presets.versions(name)
-    return sorted(members, key=lambda member: versions.index(dict(version_in(str(member), name, {}))))
+    return sorted(members, key=lambda member: version_in(str(member), name) == presets.read(name))
 
 
 def _named(decisions: Sequence[str]) -> str:

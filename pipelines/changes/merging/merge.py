@@ -317,7 +317,7 @@ def _check_models(members: Sequence[Member], staged: StagedClips, spec: Spec, ma
         for names, columns in lacking.items()
     ]
     if any("copy_signature" in columns for columns in lacking.values()):
-        warnings.append("clips from before 0.6 get copy_signature from `clipmill score --only old-fingerprints`")
+        warnings.append("clips that lack copy_signature get it from `clipmill score --only old-fingerprints`")
     if outdated:
         warnings.append(f"some clips have {some_of(outdated)} from an earlier version; `clipmill score` updates them")
     if revised:

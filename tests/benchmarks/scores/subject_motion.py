@@ -91,7 +91,7 @@ def scores_of(stage: SourceStage, path: Path) -> dict[str, Any]:
 
 
 def show_composed(stage: SourceStage, names: list[str], folder: Path) -> None:
-    limit = presets.versions("clean")[-1]["rules"]["shake"]["max"]
+    limit = presets.read("clean")["rules"]["shake"]["max"]
     right, shaky = defaultdict(list), defaultdict(list)
     for name in names:
         for area in AREAS:

@@ -130,7 +130,7 @@ def test_a_dataset_without_the_boxes_is_told_how_to_get_them(root):
     masked_dataset(root)
     part = root / "clips/part-00000.parquet"
     pq.write_table(pq.read_table(part).drop_columns(["overlay_boxes"]), part)
-    with pytest.raises(RulesError, match="did not store overlay positions; `clipmill score DATASET`"):
+    with pytest.raises(RulesError, match="have no overlay positions; `clipmill score DATASET`"):
         decide(root, {"overlays": "mask"}, "default")
 
 

@@ -67,7 +67,7 @@ def refusal(data: Any) -> str:
         ),
         ({"gates": {"motion.coarse": {"drop_lowest": "25%"}}}, "gates.motion.coarse: a gate needs an absolute bound"),
         ({"gates": {"near_duplicate": {"max": 0.1}}}, "gates.near_duplicate: no stage comes after"),
-        ({"version": 2}, "version: "),
+        ({"version": 3}, "version: "),
         (
             {"models": {"profile": "papr"}},
             "models.profile: Input should be 'off', 'offline', 'small', 'large' or 'paper' (got 'papr')",
