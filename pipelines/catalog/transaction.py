@@ -17,7 +17,6 @@ from contextlib import ExitStack, contextmanager
 
 from curation.storage.attempts import lost_files, revoke_runs
 from curation.storage.store_cache import afresh, as_listed
-from curation.stored_records import DamagedRecord
 from pipelines import hooks
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.migrations.run import migrate, needs_migration, stored_format
@@ -131,13 +130,13 @@ def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> None:
 
 
 def _migrate(dataset: Dataset) -> None:
-    """A damaged record or a full disk must not stop a takedown or a prune. The next transaction then tries again."""
+    """A full disk must not stop a takedown or a prune. The next transaction then tries again."""
     try:
         if needs_migration(dataset):
             with exclusive(dataset.storage):
                 migrate(dataset.storage)
-    except (DamagedRecord, OSError) as error:
-        if isinstance(error, OSError) and error.errno not in UNWRITABLE:
+    except OSError as error:
+        if error.errno not in UNWRITABLE:
             raise
         log.debug("%s is not migrated yet: %s", dataset, error)
 

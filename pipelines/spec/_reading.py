@@ -58,8 +58,8 @@ def read_yaml(path: str | Path) -> Any:
     """The data of a YAML file, at a path or a URL. Raises SpecError."""
     local, (folder, _, name) = local_path(str(path)), str(path).rpartition("/")
     try:
-        if name == "job.yaml" and (dataset := Storage(folder or ".")).exists("sources"):
-            text = read_migrated(dataset, name)
+        if name == "job.yaml" and all(map(Storage(folder or ".").exists, ("sources", "clips"))):  # a dataset's
+            text = read_migrated(Storage(folder or "."), name)
         else:
             text = Storage(path).read("") if local is None else Path(local).read_bytes()
     except FileNotFoundError:

@@ -48,13 +48,21 @@ def needs_migration(dataset: Dataset) -> bool:
 
 
 def migrate(storage: Storage) -> None:
-    """Run the steps that a dataset has not had. The caller holds the lock on its choices. Raises DamagedRecord."""
+    """Run the steps that a dataset has not had. The caller holds the lock on its choices.
+
+    A damaged record must not stop a takedown. Its reader names the damage, and the next transaction tries again.
+    """
+    is_complete = True
     for step in _pending(storage):
         stored = _read(storage, step.file)
-        migrated = _apply(step, storage, stored)
+        try:
+            migrated = _apply(step, storage, stored)
+        except DamagedRecord:
+            migrated, is_complete = stored, False
         if migrated is not None and migrated != stored:
             storage.write(step.file, migrated)
-    storage.write(FORMAT_FILE, json.dumps({"format": max(STEPS)}).encode())
+    if is_complete:
+        storage.write(FORMAT_FILE, json.dumps({"format": max(STEPS)}).encode())
 
 
 def _pending(storage: Storage) -> list[Step]:
