@@ -46,6 +46,7 @@ from pipelines.catalog.verdicts.reasons import (
     Masked,
     Reason,
     columns_read,
+    eligible_clips,
     held,
     judged_score,
     keeps_of,
@@ -191,7 +192,7 @@ def _with_fraction(scores: Scores, bound: Bound, bounds: Sequence[Bound]) -> Bou
     keeps = judge(scores, bounds).kept
     if bound.within is not None:
         keeps &= as_set(scores, bound.within)
-    fraction = _split.fraction_for(scores, bound.rule.videos, keeps)
+    fraction = _split.fraction_for(scores, bound.rule.videos, keeps, eligible_clips(scores, bounds))
     return replace(bound, rule=replace(bound.rule, videos=None, fraction=fraction))
 
 

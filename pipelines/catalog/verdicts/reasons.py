@@ -312,7 +312,7 @@ def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> l
         return []
     within = None if not bounds or bounds[0].within is None else as_set(scores, bounds[0].within)
     passing = _passing(scores, found)
-    manual = with_ids(scores, of[BY_HAND.name].rule.keep if BY_HAND.name in of else ())
+    manual = _kept_by_hand(scores, bounds)
     last: list[tuple[str, str, ClipSet]] = []
 
     def drop(text: str, name: str, where: ClipSet) -> None:
@@ -322,20 +322,45 @@ def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> l
             passing -= hit
 
     gone = pruned - manual
+    leaks = _leaks(scores, bounds)
     if COPIES in of:
-        # Without manual choices: to drop a clip manually must not bring its copy in.
-        filters = [reason for reason in found if reason.filter != BY_HAND.name]
-        competing = (passing if len(filters) == len(found) else _passing(scores, filters)) - gone
-        competing = competing if within is None else competing & within
-        drop(f"{COPIES} worse", COPIES, worse_copies(scores, competing, of[COPIES].crop) - manual)
-    if SPLIT in of and (fraction := of[SPLIT].rule.fraction):
-        drop(f"{SPLIT} duplicate", SPLIT, _split.leaking(scores, fraction) - manual)
+        competing = _competing(scores, bounds)
+        worse = worse_copies(scores, competing, of[COPIES].crop)
+        if leaks:  # a copy that the split drops must not displace the one in training
+            worse = (worse & leaks) | worse_copies(scores, competing - leaks, of[COPIES].crop)
+        drop(f"{COPIES} worse", COPIES, worse - manual)
+    drop(f"{SPLIT} duplicate", SPLIT, leaks)
     if BALANCE in of and (balance := of[BALANCE].rule.balance):
         drawn = passing if within is None else passing & within
         for limit, where in _balance.dropped(scores, balance, drawn, manual, gone).items():
             drop(f"{BALANCE} {limit}", BALANCE, where)
     drop(PRUNED, PRUNED, gone)
     return last
+
+
+def _kept_by_hand(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
+    return with_ids(scores, [clip_id for bound in bounds for clip_id in bound.rule.keep])
+
+
+def _competing(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
+    """Return the clips that pass the filters. With `copies`, to drop a clip manually must not bring its copy in."""
+    found = first_reasons(scores, bounds)
+    if any(bound.rule.score == COPIES for bound in bounds):
+        found = [reason for reason in found if reason.filter != BY_HAND.name]
+    clips = _passing(scores, found) - (pruned_clips(scores) - _kept_by_hand(scores, bounds))
+    return clips if bounds[0].within is None else clips & as_set(scores, bounds[0].within)
+
+
+def eligible_clips(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
+    """Return the clips for which a split drops their near-duplicates in validation."""
+    return _competing(scores, bounds) | _kept_by_hand(scores, bounds)
+
+
+def _leaks(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
+    """Return the clips that a split drops, unless another filter does."""
+    if fraction := next((bound.rule.fraction for bound in bounds if bound.rule.score == SPLIT), None):
+        return _split.leaking(scores, fraction, eligible_clips(scores, bounds)) - _kept_by_hand(scores, bounds)
+    return ClipSet(scores.clips)
 
 
 def pruned_clips(scores: Scores) -> ClipSet:
@@ -349,8 +374,11 @@ def copy_contest(scores: Scores, bounds: Sequence[Bound], place: int) -> Contest
     bound = next((each for each in bounds if each.rule.score == COPIES), None)
     if bound is None:
         return None
-    earlier = [each for each in reasons(scores, bounds) if each.filter not in (BY_HAND.name, COPIES, SPLIT, BALANCE)]
-    return contest_of(scores, _passing(scores, earlier), bound.crop, place)
+    competing, leaks = _competing(scores, bounds), _leaks(scores, bounds)
+    if not leaks.has(np.array([place]))[0]:
+        return contest_of(scores, competing - leaks, bound.crop, place)
+    contest = contest_of(scores, competing, bound.crop, place)
+    return contest if contest and contest.loser == place else None
 
 
 def _is_pruned(part: PartScores) -> np.ndarray:

@@ -3,6 +3,7 @@
 A video's side follows from its content and the fraction alone, so no clip changes sides when videos come or go, and a
 larger fraction only adds videos to validation. Joining the videos that share a near-duplicate would move them, and one
 intro would join a whole channel. So near-duplicates are kept on the training side, and dropped from validation.
+A clip is dropped only for a training clip that passes the filters, so the split loses no footage.
 """
 
 from fractions import Fraction
@@ -12,15 +13,35 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.video_identity import draws_of
-from pipelines.catalog.scores.by_part import Scores, clips_where
+from pipelines.catalog.scores.by_part import Scores, clips_where, stored_rows
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.videos import counted_runs, run_draws, runs_of
+from pipelines.catalog.scores.score_table import connect
+from pipelines.catalog.scores.videos import clips_of_sources, counted_runs, run_draws, runs_of
 from pipelines.catalog.verdicts.copies import chains, links, without_takes
 
 TRAIN, VALIDATION = SPLITS = ("train", "validation")
 COLUMN = pa.field("split", pa.string(), metadata={"doc": "train or validation: the side of the clip's video"})
 _COPY = 0.5  # of a video's clips; deduplication misses some shots of a re-encoded copy, and those must not leak
+_SAME_TIME_S = 0.2  # a copy at another frame rate is cut a frame or two apart
+_MISSED = f"""
+    WITH matched AS (
+        SELECT held.source_id AS held, trained.source_id AS trained, trained.start_s - held.start_s AS shift_s
+        FROM pairs JOIN clips held ON held.place = pairs.held JOIN clips trained ON trained.place = pairs.trained
+    ), sizes AS (
+        SELECT source_id AS held, count(*) AS clips FROM clips GROUP BY 1
+    ), copies AS (
+        SELECT held, trained, median(shift_s) AS shift_s FROM matched JOIN sizes USING (held)
+        GROUP BY held, trained, clips HAVING count(*) >= {_COPY} * clips
+    ), shifted AS (
+        SELECT place, trained AS source_id, start_s + shift_s AS start_s, duration_s
+        FROM copies JOIN clips ON source_id = held ANTI JOIN pairs ON place = pairs.held
+    )
+    SELECT shifted.place AS held, clips.place AS trained FROM shifted ASOF JOIN clips
+    ON shifted.source_id = clips.source_id AND shifted.start_s + {_SAME_TIME_S} >= clips.start_s
+    WHERE clips.start_s >= shifted.start_s - {_SAME_TIME_S}
+    AND abs(clips.duration_s - shifted.duration_s) <= 2 * {_SAME_TIME_S} ORDER BY ALL
+"""
 
 
 def sides(source_ids: pa.Array, fraction: Fraction) -> pa.Array:
@@ -37,14 +58,14 @@ def _validation(scores: Scores, fraction: Fraction) -> ClipSet:
     return clips_where(scores, held_out, fraction, step="splitting")
 
 
-def fraction_for(scores: Scores, videos: int, keeps: ClipSet) -> Fraction:
+def fraction_for(scores: Scores, videos: int, keeps: ClipSet, eligible: ClipSet) -> Fraction:
     """A short fraction that leaves validation so many of the videos with a kept clip, and training at least one."""
     with counted_runs(scores, keeps, draws=True):
         draws = scores.con.execute("SELECT DISTINCT draw FROM runs WHERE chosen > 0 ORDER BY 1").fetchnumpy()["draw"]
     fraction, number = Fraction(0), min(videos, len(draws) - 1)
     while 0 < number < len(draws):
         fraction = _shortest_between(draws[number - 1], draws[number])
-        held = counts(scores, fraction, keeps - leaking(scores, fraction))[VALIDATION]
+        held = counts(scores, fraction, keeps - leaking(scores, fraction, eligible))[VALIDATION]
         lacking = videos - int(held["sources"])  # copies of training videos are dropped
         if lacking <= 0:
             break
@@ -60,21 +81,42 @@ def _shortest_between(low: float, high: float) -> Fraction:
     return found
 
 
-def leaking(scores: Scores, fraction: Fraction) -> ClipSet:
-    """Validation clips with a near-duplicate in a training video, and all clips of a video that is mostly such."""
+def leaking(scores: Scores, fraction: Fraction, eligible: ClipSet) -> ClipSet:
+    """Return the validation clips that have a near-duplicate among the eligible clips of training videos."""
+    shared = scores.lasting(f"on both sides of {fraction}", lambda: _on_both_sides(scores, fraction))
+    places, groups = shared["place"].to_numpy(), shared["group"].to_numpy()
+    is_held_out = np.asarray(shared["is_held_out"], bool)
+    trained = groups[~is_held_out & eligible.has(places)]
+    return ClipSet.at(scores.clips, [places[is_held_out & np.isin(groups, trained)]])
 
-    def find() -> np.ndarray:
-        return _with_mostly_copied(scores, _leaks(scores, fraction)).bits
 
-    return ClipSet(scores.clips, scores.lasting(f"leaking {fraction}", find))
-
-
-def _leaks(scores: Scores, fraction: Fraction) -> ClipSet:
+def _on_both_sides(scores: Scores, fraction: Fraction) -> pa.Table:
+    """Return `place`, `group` and `is_held_out` of the near-duplicates in groups that the split divides."""
     places, groups = scores.once("near-duplicates", lambda: _near_duplicates(scores))
-    if not len(places):
-        return ClipSet(scores.clips)
-    is_validation = _validation(scores, fraction).has(places)
-    return ClipSet.at(scores.clips, [places[is_validation & np.isin(groups, groups[~is_validation])]])
+    is_held_out = _validation(scores, fraction).has(places) if len(places) else np.zeros(0, bool)
+    is_divided = np.isin(groups, groups[is_held_out]) & np.isin(groups, groups[~is_held_out])
+    places, groups, is_held_out = places[is_divided], groups[is_divided], is_held_out[is_divided]
+    found = [pa.table({"place": places, "group": groups, "is_held_out": is_held_out})]
+    if len(places):
+        numbers, first = np.unique(groups[~is_held_out], return_index=True)
+        trained = places[~is_held_out][first][np.searchsorted(numbers, groups[is_held_out])]
+        missed = _missed_copies(scores, pa.table({"held": places[is_held_out], "trained": trained}))
+        own_groups = groups.max() + 1 + np.arange(len(missed))
+        for side in ("held", "trained"):
+            sides = np.full(len(missed), side == "held")
+            found.append(pa.table([missed[side], own_groups, sides], found[0].schema))
+    return pa.concat_tables(found)
+
+
+def _missed_copies(scores: Scores, pairs: pa.Table) -> pa.Table:
+    """Return further pairs of places: in a video that is mostly a copy, a clip and the one that is cut like it."""
+    paired = ClipSet.at(scores.clips, [pairs[side].to_numpy() for side in ("held", "trained")])
+    sources = pa.concat_tables(stored_rows(scores, paired, ["source_id"]))["source_id"].unique().to_pylist()
+    clips = stored_rows(scores, clips_of_sources(scores, sources), ["source_id", "start_s", "duration_s"])
+    with connect() as con:
+        con.register("pairs", pairs)
+        con.register("clips", pa.concat_tables(clips))
+        return con.sql(_MISSED).to_arrow_table()
 
 
 def _near_duplicates(scores: Scores) -> tuple[np.ndarray, np.ndarray]:
@@ -87,16 +129,6 @@ def _near_duplicates(scores: Scores) -> tuple[np.ndarray, np.ndarray]:
 
 def _has_value(part: PartScores, column: str) -> np.ndarray:
     return np.asarray(part.stored([column])[column].is_valid(), bool)
-
-
-def _with_mostly_copied(scores: Scores, leaks: ClipSet) -> ClipSet:
-    if not leaks:
-        return leaks
-    copied = f"SELECT hash(video) FROM runs GROUP BY 1 HAVING sum(chosen) >= {_COPY} * sum(clips)"
-    sql = f"SELECT unnest(range(start, start + clips)) AS place FROM runs WHERE hash(video) IN ({copied})"
-    with counted_runs(scores, leaks):
-        batches = scores.con.sql(sql).to_arrow_reader()
-        return leaks | ClipSet.at(scores.clips, (batch["place"].to_numpy() for batch in batches))
 
 
 def counts(scores: Scores, fraction: Fraction, keeps: ClipSet, is_trimmed: bool = False) -> dict[str, dict[str, float]]:

@@ -141,19 +141,54 @@ def test_no_video_is_on_both_sides_or_changes_sides_when_more_come(tmp_path):
     assert set() < few[1] < validation
 
 
-def test_near_duplicates_of_training_clips_and_copies_of_training_videos_leave_validation(tmp_path):
-    plain = make_dataset(tmp_path / "plain", clips=80, sources=20, media=False)
+@pytest.fixture(scope="module")
+def videos(tmp_path_factory):
+    """The clips of a training video, and those of three validation videos."""
+    plain = make_dataset(tmp_path_factory.mktemp("plain"), clips=80, sources=20, media=False)
     train, validation = map(sorted, sides(plain))
     of = clipmill.open(plain).to_pandas().groupby("source_id").clip_id.agg(list)
-    trained, one, other, copy = of[train[0]], *(of[each] for each in validation[:3])
-    links = {one[0]: trained[0], trained[1]: other[0], one[1]: other[1]}
-    links |= {copy[0]: trained[2], copy[1]: trained[3]}
+    return of[train[0]], *(of[each] for each in validation[:3])
 
-    def link(i, row):
-        row["duplicate_of"] = links.get(row["clip_id"])
 
-    clips = clipmill.open(make_dataset(tmp_path / "linked", clips=80, sources=20, media=False, change=link))
-    assert ids(clips) - ids(clips.filter(SPLIT)) == {one[0], other[0], *copy}
+def changed(root, **columns):
+    """The same dataset with other values, which are given by clip."""
+
+    def change(i, row):
+        row |= {name: values[row["clip_id"]] for name, values in columns.items() if row["clip_id"] in values}
+
+    return clipmill.open(make_dataset(root, clips=80, sources=20, media=False, change=change))
+
+
+def test_near_duplicates_of_training_clips_and_copies_of_training_videos_leave_validation(tmp_path, videos):
+    trained, one, other, copy = videos
+    links = {one[0]: trained[0], trained[3]: other[0], one[1]: other[1]}
+    # The copy begins at the second shot. Its third one was not found, and its last one is in no training video.
+    links |= {copy[0]: trained[1], copy[1]: trained[2]}
+    clips = changed(
+        tmp_path,
+        duplicate_of=links,
+        start_s=dict(zip(trained + copy, (0, 3, 7, 9, 0, 4, 6.04, 11), strict=True)),
+        duration_s=dict(zip(trained + copy, (3, 4, 2, 5, 4, 2, 4.96, 6), strict=True)),
+    )
+    assert ids(clips) - ids(clips.filter(SPLIT)) == {one[0], other[0], *copy[:3]}
+    assert one[0] in ids(clips.filter(SPLIT | {"by_hand": {"drop": [trained[0]]}})), "it is the only one left"
+
+
+@pytest.mark.parametrize("least_height", [1, 30])
+def test_a_split_keeps_one_copy_whichever_is_better(tmp_path, videos, least_height):
+    (small, large, *_), (best, worst, *_), (middling, *_), _ = videos
+    nearest = {small: best, middling: best, worst: large}
+    clips = changed(
+        tmp_path,
+        nearest_clip=nearest,
+        nearest_match=dict.fromkeys(nearest, "copy"),
+        near_duplicate=dict.fromkeys(nearest, 1.0),
+        height={small: 20, worst: 32, middling: 34},
+    )
+    rules = {"copies": {"keep": "best"}, "height": {"min": least_height}}
+    lost = ids(clips) - ids(clips.filter(rules | SPLIT))
+    assert lost == {middling, worst, best if least_height == 1 else small}
+    assert len(lost) == len(ids(clips) - ids(clips.filter(rules)))
 
 
 def in_shards(folder):
