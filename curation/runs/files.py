@@ -8,6 +8,8 @@ from curation.storage.storage import Storage
 
 METRICS = "metrics.jsonl"
 CURVES = "curves.parquet"
+NOTICES = "notices.txt"
+"""The warnings and errors of the stage's log, one a line and each once."""
 SAMPLES = "samples"
 BATCHES = "batches"
 DATASETS = ".datasets.json"

@@ -10,6 +10,7 @@ import signal
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from glob import has_magic
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -32,6 +33,10 @@ _CPU_PROCESS_BYTES = 10**9  # a rank that trains a tiny Wan has peaked at 0.7 to
 _NOTHING_HELD_OUT = (
     "no clip is held out, so there is no held-out loss, and validation videos use training clips; "
     "to change that, set Validation on the dataset's page Balance, and write the shards again"
+)
+_OTHER_DATA = (
+    "this run cannot continue, as its photos or clips have changed since it was trained; "
+    "start a new run from its last step on the page Train, which keeps its settings"
 )
 
 
@@ -63,7 +68,7 @@ def _check_run(
     text: str, roots: list[str], datasets: str, folder: str | None, nodes: list[dict[str, float]], ranks: int,
     gpus: bool, estimates: bool = False,
 ) -> dict[str, Any]:  # fmt: skip
-    """Check the keys, the paths, and that each stage has clips. Weights and memory are left to the run's own start.
+    """Make the run's own checks, but for those that need the model's weights or the worker's memory.
 
     Args:
         datasets, folder: a relative path is taken from the submitter's `folder` if it is there, else from `datasets`.
@@ -90,7 +95,10 @@ def _check_run(
 
     cores = cores_of_a_rank(config, [RayNode("", "", resources) for resources in nodes], ranks, gpus=gpus)
     with _reading_under(policy):
-        notes, stages = _describe_data(config, _Workers(ranks, cores, gpus) if estimates else None)
+        notes, stages = _describe_data(
+            config, _check_model(config), _Workers(ranks, cores, gpus) if estimates else None
+        )
+        _check_what_is_trained(config)
     return {"text": render(config), "places": _resolved(places), "notes": notes, "cores": cores, "stages": stages}
 
 
@@ -125,7 +133,40 @@ def _is_in(folder: str, path: str, policy: InputPolicy) -> bool:
     return False
 
 
-def _describe_data(config: TrainConfig, workers: _Workers | None) -> tuple[list[str], list[dict[str, Any]]]:
+def _check_model(config: TrainConfig) -> int | None:
+    """Check the stages and their LoRAs against the model. Returns its `size_multiple`, if that is known."""
+    from model.training._adapters import add_adapters
+    from model.training._checks import stage_folder
+    from model.training.family import family_class
+
+    family = family_class(config.model.family)
+    if (model := family.without_weights(config, config.stages[0])) is None:
+        return None
+    model.check([replace(stage, trainable=".*") for stage in config.stages])  # a user's pattern may never end
+    for number, stage in enumerate(config.stages, start=1):
+        if stage.lora is not None and stage.lora.start and (fresh := family.without_weights(config, stage)):
+            add_adapters(fresh, stage, stage_folder(config, number), config.seed)
+    return model.size_multiple
+
+
+def _check_what_is_trained(config: TrainConfig) -> None:
+    """Raise ConfigError if the run's checkpoints and results would refuse it."""
+    from model.training._checks import check_resumable, stage_folder
+    from model.training._output import is_there
+    from model.training.checkpoints.manifest import CheckpointProblem
+    from model.training.run import is_done
+
+    for number, stage in enumerate(config.stages, start=1):
+        try:
+            if is_there(folder := stage_folder(config, number)) and not is_done(config, number):
+                check_resumable(config, stage, folder)
+        except CheckpointProblem as problem:
+            raise ConfigError(_OTHER_DATA if "clipmill train update" in str(problem) else str(problem)) from problem
+
+
+def _describe_data(
+    config: TrainConfig, size_multiple: int | None, workers: _Workers | None
+) -> tuple[list[str], list[dict[str, Any]]]:
     """Return a line for each stage and each warning, and each stage's numbers. With `workers`, also its needs.
 
     Raises:
@@ -143,7 +184,7 @@ def _describe_data(config: TrainConfig, workers: _Workers | None) -> tuple[list[
     except (DataError, ValueError) as error:
         raise ConfigError(f"{_SOURCE}: {error}") from error
     for stage in pinned.stages:
-        multiple = math.gcd(stage.height, stage.width, _LARGEST_SIZE_MULTIPLE)  # the model's own needs its weights
+        multiple = size_multiple or math.gcd(stage.height, stage.width, _LARGEST_SIZE_MULTIPLE)
         try:
             data = stage_data(
                 pinned.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out,
@@ -151,6 +192,10 @@ def _describe_data(config: TrainConfig, workers: _Workers | None) -> tuple[list[
             )  # fmt: skip
         except (DataError, ValueError) as error:
             raise ConfigError(f"{_SOURCE}: stage {stage.name}: {error}") from error
+        if 1 < (longest := max(each.frames for each in data.buckets)) < stage.frames:
+            data.warnings.append(
+                f"no clip is long enough for {stage.frames} frames; the longest samples have {longest}"
+            )
         epochs = " and ".join(f"{usage.epochs:,.1f}" for usage in data.usage(stage.steps))
         lines.append(f"{stage.name}: {data.summary}; {epochs} epochs")
         lines += [f"{stage.name}: {warning}" for warning in (data.advice, *data.warnings) if warning]
@@ -164,7 +209,9 @@ def _describe_data(config: TrainConfig, workers: _Workers | None) -> tuple[list[
                 "steps": stage.steps,
                 "global_batch": stage.global_batch,
                 "learning_rate": stage.learning_rate,
-                "lacks_captions": stage.task == "text_to_video" and stage.uncaptioned == "train",
+                "lacks_captions": stage.task == "text_to_video"
+                and stage.uncaptioned == "train"
+                and not stage.trigger_word,
                 "memory_bytes": None,
                 **(_needs(config, stage, data.buckets, workers) if workers else {}),
                 "warnings": data.warnings,

@@ -138,7 +138,7 @@ class ClipDataset(Dataset[TrainingSample]):
                     accurate=self.accurate_colors, resample=self.resample,
                 )  # fmt: skip
         except CannotRead as error:
-            raise SampleError(f"sample {key} of {url}: {error}") from error
+            raise SampleError(f"sample {row.get('file') or key} of {url}: {error}") from error  # a photo has a file
         sample.frames, sample.fps = taken.pixels, max(1.0, taken.fps)
         sample.mask, sample.first_s, sample.crop = taken.mask, taken.first_s, taken.crop
         start_s = meta.get("start_s")  # other tools' shards may lack it

@@ -1,5 +1,6 @@
 """What all ranks share: their process groups, and what goes through the first rank."""
 
+import logging
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -99,3 +100,11 @@ def share_rows(row: Tensor, group: Any) -> Tensor:
 def on_any_rank(flag: bool, group: Any) -> bool:
     """Return whether any rank of the gloo group has set the flag."""
     return bool(share_rows(torch.tensor([flag], dtype=torch.int32), group).any())
+
+
+def warn_on_first_rank(messages: list[str], ranks: Ranks) -> None:
+    """Log every rank's warnings on the first one, which alone talks. A collective operation."""
+    of_all: list[Any] = [None] * ranks.world
+    dist.all_gather_object(of_all, messages, group=ranks.control)
+    for message in (each for of_one in of_all for each in of_one) if ranks.first else ():
+        logging.getLogger("clipmill.train").warning("%s", message)

@@ -191,6 +191,11 @@ class Family:
         """Return `costs` for the service, which must load no weights, or None if they cannot be known that way."""
         return None
 
+    @classmethod
+    def without_weights(cls, config: TrainConfig, stage: StageConfig) -> Family | None:
+        """Return `start` on the meta device, for the service to check a run with, or None if that needs weights."""
+        return None
+
     def batch_flops(self, batch: Any, trained_share: float) -> float:
         """Return the operations of an encoded batch's forward and backward pass, or 0 if they are not known."""
         return 0.0

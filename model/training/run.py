@@ -49,6 +49,7 @@ from model.training.launch.torchrun import warn_of_defaults
 from model.training.output_lock import own_output
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import peak_tflops
+from model.training.reports.stage_log import notices
 from model.training.reports.weights_and_biases import check_wandb
 from model.training.run_file.config import StageConfig, TrainConfig, compute_of
 from model.training.run_file.config_file import ConfigError, check_ranks, render
@@ -110,7 +111,8 @@ def _train_stages(config: TrainConfig, ranks: Ranks, attempt: Attempt) -> Folder
             while not has_result:
                 attempt.prepare_stage()
                 previous = None if start is None else load_result(start, ranks.control, config.model.family)
-                has_result = _train_stage(config, number, previous, ranks, attempt, first=not started)
+                with notices.collecting():
+                    has_result = _train_stage(config, number, previous, ranks, attempt, first=not started)
                 started = True
             log.info("%s is done: %s", stage.name, result)
         else:
@@ -225,6 +227,8 @@ def _train_stage(
         export_stage(trainer, _result(config, number))
         if ranks.first:
             remove_files(folder, [UNFINISHED])
+        if validation is not None:
+            trainer.validate_if_missed(validation)
     dist.barrier(ranks.control)
     network = weakref.ref(trainer.family.network)
     del trainer, validation

@@ -6,7 +6,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack, closing, contextmanager, nullcontext
+from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import asdict, replace
 from functools import partial
 from typing import Any, NoReturn
@@ -224,7 +224,8 @@ class StageTrainer:
                 loss = values.get("held_out_ema/loss", values["held_out/loss"])  # of the weights that are exported
                 self._measured = {"loss": loss, "clips": held_out.fingerprint} if math.isfinite(loss) else None
                 is_best, lowest = loss < lowest, min(lowest, loss)
-            if validate and saving.validate_every and self.step % saving.validate_every == 0 and not result.stop:
+            is_due = saving.validate_every and (self.step % saving.validate_every == 0 or self.step == stage.steps)
+            if validate and is_due and not result.stop:
                 self._save_and_validate(validate, values, result, is_best=is_best)
                 continue
             if self._log is not None:
@@ -261,6 +262,12 @@ class StageTrainer:
         finally:
             if self._log is not None:
                 self._log.values(self.step, values)
+
+    def validate_if_missed(self, validate: Callable[[int], dict[str, float]]) -> None:
+        """Sample the last step if the stage was stopped there. Call it after the export, which an error could spoil."""
+        if self.step == self.resumed_step and not self._unlogged:
+            with self._marking_passes("validating"), suppress(ValidationFailed):
+                validate(self.step)
 
     @contextmanager
     def _marking_passes(self, activity: str) -> Iterator[None]:

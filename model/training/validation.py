@@ -40,6 +40,7 @@ from model.data.sample import TrainingSample, signed
 from model.data.selection import Selection, select
 from model.data.shards import DataError
 from model.data.table import SampleTable
+from model.training._groups import warn_on_first_rank
 from model.training._output import log_folder
 from model.training.checkpoints.manifest import path_of
 from model.training.family import VALIDATION_SEED
@@ -143,6 +144,7 @@ class Validation:
 
     def __init__(self, trainer: StageTrainer) -> None:
         self.trainer = trainer
+        self._unwritten: list[str] = []
         saving, stage, ranks = trainer.config.saving, trainer.stage, trainer.ranks
         if not trainer.family.reads_captions(stage):
             saving = replace(saving, validation_prompts=())
@@ -187,6 +189,8 @@ class Validation:
                         raise
                     failures.append(self._report(step, sample, error, folder))
         self._delete_removed()
+        warn_on_first_rank(self._unwritten, trainer.ranks)
+        self._unwritten = []
         everyone: list[Any] = [None] * trainer.ranks.world
         dist.all_gather_object(everyone, (scores, failures), group=trainer.ranks.control)
         if failure := next((each for _, part in everyone for each in part), None):
@@ -213,18 +217,21 @@ class Validation:
         about = {"clip": sample.key, "prompt": prompt, "is_beside_clip": truth is not None, "seed": VALIDATION_SEED}
         check_current()
         try:
-            if command := self._command(step, sample, made, folder / name):
+            first_frame, pixels = (folder / name).with_suffix(".png"), sample.ends if truth is None else sample.frames
+            if stage.task == "image_to_video" and pixels is not None:
+                write_image(signed(torch.from_numpy(pixels[:1])), first_frame)
+            if command := self._command(step, sample, made, first_frame):
                 about["command"] = command
             (folder / name).with_suffix(".json").write_text(json.dumps(about) + "\n")
             write_video(picture, folder / name, fps=max(1.0, sample.fps))
         except (VideoFileError, OSError) as error:  # a full disk does not end the run through its samples
-            log.error("%s", error)
+            self._unwritten.append(f"a validation video of step {step} could not be written: {error}")
         if truth is None or len(truth) == 1 or stage.task == "text_to_video":
             return []
         return [[psnr(made, truth), psnr(truth[:1].expand_as(truth), truth)]]
 
-    def _command(self, step: int, sample: TrainingSample, made: Tensor, file: Path) -> str | None:
-        """Return the command that makes this video again, and write the first frame that it needs."""
+    def _command(self, step: int, sample: TrainingSample, made: Tensor, first_frame: Path) -> str | None:
+        """Return the command that makes this video again, if `clipmill sample` can."""
         trainer, stage, config = self.trainer, self.trainer.stage, self.trainer.config
         of_family = trainer.family.sample_options(stage, sample, config)
         if of_family is None or not isinstance(trainer.folder, Path):
@@ -236,12 +243,7 @@ class Validation:
         if trainer.family.reads_captions(stage):
             options += [f"--prompt={sample.caption}"]
         if stage.task == "image_to_video":
-            pixels = sample.ends if sample.frames is None else sample.frames
-            assert pixels is not None
-            options += [
-                "--image",
-                write_image(signed(torch.from_numpy(pixels[:1])), file.with_suffix(".png")).absolute(),
-            ]
+            options += ["--image", first_frame.absolute()]
         if stage.frames > 1:
             options += ["--frames", len(made)]
         options += ["--size", f"{made.shape[-1]}x{made.shape[-2]}", "--fps", max(1.0, sample.fps)]

@@ -151,7 +151,8 @@ def _answer_in_one_sentence(app: FastAPI) -> None:
     @app.exception_handler(RequestValidationError)
     def invalid(request: Request, error: RequestValidationError) -> Response:
         faults = [f"{'.'.join(str(part) for part in each['loc'])}: {each['msg']}" for each in error.errors()]
-        return refusal(422, "; ".join(faults))
+        by_field = {str(each["loc"][1]): each["msg"] for each in error.errors() if len(each["loc"]) > 1}
+        return refusal(422, "; ".join(faults), None, by_field)
 
     @app.exception_handler(HTTPException)
     def http(request: Request, error: HTTPException) -> Response:

@@ -54,7 +54,7 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
     @router.get(TRAIN_LINK)
     def train_page(request: Request, dataset: str = "", copy: str = "") -> Response:
         who = principal_of(request)
-        values = train_values(jobs, request.scope.get("root_path", ""), dataset, copy)
+        values = train_values(jobs, request.scope.get("root_path", ""), dataset, copy, who.name)
         values["may_change"] = bool(dataset) and _may_change(jobs, who, dataset)
         return html_page(request, "train", who=who, may_submit=who.may("submit"), **values)
 

@@ -30,7 +30,7 @@ from model.families.svd.cost import blocks_of, shape_of, step_flops
 from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder
 from model.families.svd.sampling import bucket_like, sample_like
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
-from model.families.svd.workload import Workload, adapted_layers, is_trained
+from model.families.svd.workload import Workload, adapted_layers, is_trained, network_of_folder
 from model.families.wan.directory import is_wan
 from model.families.wan.single_file import refuse_single_file
 from model.network.unet import VideoUNet
@@ -44,6 +44,7 @@ from model.training.family import VALIDATION_SEED, Family, FineTuning
 from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError
 from model.training.run_file.presets import preset
+from model.training.run_file.untrusted import BUILT_IN
 from model.training.stage_data.samples import StageData, motion_map
 from model.training.step.adapters import Adapter, Adapters
 from model.training.step.sharding import Blocks
@@ -129,7 +130,15 @@ class Svd(Family):
 
     @classmethod
     def costs_of_folder(cls, start: Path, stage: StageConfig, buckets: Sequence[Bucket]) -> Workload | None:
-        return Workload.of_folder(start, stage, buckets) if (start / "vae/config.json").is_file() else None
+        return Workload.of_folder(start, stage, buckets)
+
+    @classmethod
+    def without_weights(cls, config: TrainConfig, stage: StageConfig) -> Family | None:
+        if all(getattr(config.model, key) in names for key, names in BUILT_IN.items()):
+            with torch.device("meta"), Unfilled():
+                return cls.start(config, stage, None)
+        found = network_of_folder(Path(config.model.start)) if config.model.autoencoder == "from start" else None
+        return found and _UNetAlone(*found)
 
     def batch_flops(self, batch: EncodedBatch, trained_share: float) -> float:
         return step_flops(self.model.unet.config, shape_of(batch.x0, batch.conditioning.context), trained_share)
@@ -213,6 +222,21 @@ class Svd(Family):
             input_scale=copy.deepcopy(model.input_scale),
             mask_embedding=copy.deepcopy(model.mask_embedding),
         )
+
+
+class _UNetAlone(Family):
+    """What the service can check a run with, since the encoders of a folder are known only by their weights."""
+
+    def __init__(self, unet: VideoUNet, factor: int) -> None:
+        super().__init__(unet)
+        self.size_multiple = factor * unet.config.size_multiple
+
+    def add_lora(self, lora: LoraConfig) -> None:
+        _add_lora(self.network, lora)
+
+    @classmethod
+    def read_lora(cls, path: Path) -> Adapters:
+        return Svd.read_lora(path)
 
 
 def _add_lora(network: nn.Module, lora: LoraConfig) -> None:

@@ -64,14 +64,10 @@ class Workload(StageCosts):
     @classmethod
     def of_folder(cls, start: Path, stage: StageConfig, buckets: Sequence[Bucket]) -> Workload | None:
         """Return the same without loading weights, or None unless the folder has a video UNet."""
-        network = read_json(start / "unet/config.json") if (start / "unet/config.json").is_file() else {}
-        if network.get("_class_name") != DIFFUSERS_CLASS:
+        if (found := network_of_folder(start)) is None:
             return None
-        with torch.device("meta"), Unfilled():
-            unet = VideoUNet(UNetConfig.from_diffusers(network))
-        vae = read_json(start / "vae/config.json")
-        is_haar = "levels" in vae
-        factor = 2 ** (vae["levels"] if is_haar else len(vae["block_out_channels"]) - 1)
+        unet, factor = found
+        is_haar = "levels" in read_json(start / "vae/config.json")
         encoder = "text_encoder" if stage.task == "text_to_video" else "image_encoder"
         frozen_bytes = _float32_bytes(start / "vae") + _float32_bytes(start / encoder)
         return cls._of_parts(stage, unet, factor, frozen_bytes, not is_haar, buckets)
@@ -121,6 +117,19 @@ class Workload(StageCosts):
             trained_share=self.trained_share, ema=self.stage.ema_decay > 0, frozen=self.frozen_bytes,
             lora=self.stage.lora is not None, adapted=adapted_layers(self.stage.lora),
         )  # fmt: skip
+
+
+def network_of_folder(start: Path) -> tuple[VideoUNet, int] | None:
+    """Return a folder's video UNet on the meta device and its autoencoder's factor, if it has both."""
+    files = [start / part / "config.json" for part in ("unet", "vae")]
+    if not all(file.is_file() for file in files):
+        return None
+    network, vae = map(read_json, files)
+    if network.get("_class_name") != DIFFUSERS_CLASS:
+        return None
+    with torch.device("meta"), Unfilled():
+        unet = VideoUNet(UNetConfig.from_diffusers(network))
+    return unet, 2 ** (vae["levels"] if "levels" in vae else len(vae["block_out_channels"]) - 1)
 
 
 def _float32_bytes(folder: Path) -> int:

@@ -166,6 +166,11 @@ class Wan(Family):
         family.check([stage])
         return family.costs(stage, buckets)
 
+    @classmethod
+    def without_weights(cls, config: TrainConfig, stage: StageConfig) -> Wan:
+        refuse_single_file(Path(config.model.start))
+        return cls(WanModel.without_weights(Path(config.model.start), stage.expert or "high_noise"))
+
     def batch_flops(self, batch: WanBatch, trained_share: float) -> float:
         return (2 + trained_share) * len(batch.x0) * forward_flops(network_json(self.network), batch.x0.shape[1:])
 

@@ -6,7 +6,6 @@ save. It repeats its last micro-batch until the ranks next agree, and then all a
 
 from __future__ import annotations
 
-import logging
 import math
 import time
 from collections.abc import Callable, Hashable, Iterator, Sequence
@@ -19,15 +18,13 @@ import torch.distributed as dist
 
 from model.data.sample import TrainingSample
 from model.data.shards import DataError
-from model.training._groups import Ranks, on_any_rank, share_rows
+from model.training._groups import Ranks, on_any_rank, share_rows, warn_on_first_rank
 from model.training.launch.batch_clips import BatchClip, gather_clips, packed_clips
 from model.training.launch.failures import RankLost, is_permanent
 from model.training.launch.stalls import LOADING, StallWatch
 from model.training.stage_data.feed import WaitAbandoned
 from model.training.stage_data.run_data import DataWatch
 from model.training.step.passes import RankResult
-
-log = logging.getLogger("clipmill.train")
 
 
 class ClipsRemoved(Exception):
@@ -98,9 +95,6 @@ class Lockstep:
 
     def gather(self, mine: RankResult, samples: list[TrainingSample], size: int, *, is_save_due: bool) -> StepResult:
         """Return every rank's losses, in the order of the global batch of this size. Raises StepAbandoned."""
-        for sample in samples:
-            for message in sample.replaced:
-                log.warning("replaced: %s", message)
         packed = packed_clips(samples)
         facts = {
             "waited_s": mine.waited_s,
@@ -118,6 +112,8 @@ class Lockstep:
         told = dict(zip(facts, columns.T, strict=True))
         if told["trouble"].any():
             raise self._agreed_trouble()
+        if told["replaced"].any():
+            warn_on_first_rank([f"replaced: {each}" for sample in samples for each in sample.replaced], self._ranks)
         clips = gather_clips(packed, int(told["packed_bytes"].max()), self._ranks.control)
         self._last_step_s = float(told["step_s"].max())
         if self._ranks.world > 1:

@@ -13,7 +13,7 @@ import numpy as np
 import torch
 
 from curation.runs.curves import Curves
-from curation.runs.files import BATCHES, METRICS, batches_file
+from curation.runs.files import BATCHES, METRICS, NOTICES, batches_file
 from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from model.training._output import Folder, log_folder, upload_logs
@@ -75,6 +75,44 @@ def _rounded(values: np.ndarray) -> list[float | None]:
 
 # ----------------------------------------------------------------------------------------------------------------------
 
+_MOST_NOTICES = 100
+
+
+class _Notices(logging.Handler):
+    """Keeps what the log warns of, for the run's page."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self._unwritten: list[str] = []
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self._unwritten.append(" ".join(without_secrets(record.getMessage()).split()))
+
+    @contextmanager
+    def collecting(self) -> Iterator[None]:
+        self._unwritten = []
+        # Python prints warnings by itself only while no handler is there.
+        handlers = [self] if log.hasHandlers() or logging.lastResort is None else [self, logging.lastResort]
+        for handler in handlers:
+            log.addHandler(handler)
+        try:
+            yield
+        finally:
+            for handler in handlers:
+                log.removeHandler(handler)
+
+    def write(self, file: Path) -> None:
+        """Add the new ones to the file. On a full disk they wait for the next call."""
+        if new := len(self._unwritten):
+            with suppress(OSError):
+                earlier = file.read_text("utf-8", "replace").splitlines() if file.exists() else []
+                lines = list(dict.fromkeys([*earlier, *self._unwritten[:new]]))[-_MOST_NOTICES:]
+                file.write_text("".join(f"{line}\n" for line in lines), "utf-8", "replace")
+                del self._unwritten[:new]
+
+
+notices = _Notices()
+
 CACHE_EVERY = 10_000
 """Steps from which a checkpoint renews the cache of the curves. The run's page parses that many lines in 40 ms."""
 
@@ -112,10 +150,12 @@ class StageLog:
         if self.wandb is not None:
             self.wandb.step(step, values)
         self._step = step
+        notices.write(self.local / NOTICES)
 
     def flush(self) -> None:
         """Call this before a checkpoint, so that a resumed log has no gap."""
         check_current()
+        notices.write(self.local / NOTICES)
         if self._step - self._cached_step >= CACHE_EVERY:
             self._cache_curves()
         is_uploaded = upload_logs(self.local, self.folder)
@@ -140,11 +180,13 @@ def stage_log(
     run_id = attempt.history.records[0].id if attempt.history else ""  # which all later attempts know
     with (
         wandb_log(config, stage, folder, run_id) as wandb,
-        log_folder(folder, METRICS, batches_file(first + 1)) as local,
+        log_folder(folder, METRICS, NOTICES, batches_file(first + 1)) as local,
         closing(Metrics(local, every=config.saving.log_every, first=first, steps=stage.steps)) as metrics,
         closing(BatchLog(local)) as batches,
     ):
         yield StageLog(attempt, metrics, batches, wandb, local, folder)
+        check_current()
+        notices.write(local / NOTICES)
 
 
 # ----------------------------------------------------------------------------------------------------------------------

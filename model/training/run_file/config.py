@@ -324,7 +324,7 @@ class SavingConfig:
     asynchronous: bool = True
     """Write in the background during training."""
     validate_every: int = 1000
-    """Steps between validation samples; 0: none."""
+    """Steps between validation samples, besides the last step; 0: none."""
     validation_clips: int = 2
     """Clips sampled each time, at least one per rank."""
     validation_steps: int = 25

@@ -52,7 +52,7 @@ def kept_steps(run: RunFolder, stage: Stage) -> list[SavedStep]:
         found[step] = SavedStep(step, "lora", f"{stage.folder}/{step_folder(step)}")
     progress = read_status(run).stages[stage.number - 1]
     is_saved = progress.step in found and found[progress.step].kind == "lora"  # the result is replaced, a step never
-    if progress.is_done and progress.result and not is_saved:
+    if progress.result and not is_saved:
         found[progress.step] = SavedStep(progress.step, progress.result, f"{stage.folder}/{progress.result}")
     return sorted(found.values())
 

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 import yaml
 
+from curation.runs.files import NOTICES
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 
@@ -61,15 +62,23 @@ class Confined(Storage):
 
 
 class RunFolder:
-    """One request's view of a run. Its methods raise OSError."""
+    """One request's view of a run. Its methods raise OSError.
 
-    def __init__(self, output: str) -> None:
-        self.storage = Confined(output)
+    Args:
+        is_as_asked: with changes that the trainer has not begun with yet.
+    """
+
+    def __init__(self, output: str, *, is_as_asked: bool = True) -> None:
+        self.storage, self._is_as_asked = Confined(output), is_as_asked
 
     @cached_property
     def config(self) -> dict[str, Any]:
         """The run file with every default; empty before the run has started."""
-        for name in _RUN_FILES:
+        names = _RUN_FILES
+        with suppress(FileNotFoundError):  # the service has accepted changes, with which the trainer has yet to start
+            if self._is_as_asked and self.storage.exists("service.json"):
+                names = tuple(sorted(names, key=self.storage.modified_at, reverse=True))
+        for name in names:
             try:
                 return dict(yaml.load(self.storage.read(name), _Loader))
             except FileNotFoundError:
@@ -104,6 +113,13 @@ class RunFolder:
             return None
         return next((kind for kind in _RESULTS if kind in names), None)
 
+    def notices(self, stage: Stage) -> list[str]:
+        """Return what the stage's log has warned of."""
+        with suppress(FileNotFoundError):
+            lines = self.storage.read(f"{stage.folder}/{NOTICES}").decode(errors="replace").splitlines()
+            return [in_page_words(line.removeprefix(f"{stage.name}: ")) for line in lines]
+        return []
+
     def data(self) -> list[DataVersion]:
         """Return what `data.json` records. Runs from before 0.8 have none."""
         try:
@@ -123,6 +139,12 @@ class RunFolder:
 
     def _damaged(self, name: str) -> RunError:
         return RunError(f"{self.storage.url(name)} is damaged")
+
+
+def in_page_words(message: str) -> str:
+    """Return a message of the trainer without its clauses for a terminal: commands, options and the manual's files."""
+    first, *rest = re.split(r"(?=[;.] )", message)
+    return first + "".join(clause for clause in rest if not re.search(r"`clipmill |\s`?--\w|docs/|THIS\.yaml", clause))
 
 
 def is_run(root: str) -> bool:

@@ -80,6 +80,7 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str, controls: C
         with opened(name) as run:
             found = read_status(run)
             shown = found.current if stage is None else found.stages[run.stage(stage).number - 1]
+            notices = run.notices(shown.stage) if shown else []
         state, detail = runs.state_of(name)
         if (state, found.state) == ("running", "waiting"):  # its first files follow the loading of PyTorch
             found.state, found.detail = "starting", "The workers are starting, and loading the model."
@@ -100,6 +101,7 @@ def run_routes(runs: Runs, datasets: Registry, base: str, home: str, controls: C
             "written": shown.last.get("time") if shown else None,
             "interrupted": [each.step for each in found.interruptions if each.stage == number],
             "summary": part("summary", name, status=found, shown=number),
+            "notices": part("notices", name, lines=notices).strip(),
             "interruptions": part("interruptions", name, status=found),
         }
 

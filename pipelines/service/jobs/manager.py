@@ -15,7 +15,9 @@ from typing import Any
 
 from curation.fetch.input_policy import InputPolicy
 from curation.fetch.store_urls import distinct
+from curation.runs.files import protect_step
 from curation.runs.sample_files import IMAGE
+from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.errors import Refused
@@ -37,11 +39,13 @@ from pipelines.service.jobs.record import (
 from pipelines.service.jobs.scheduler import Scheduler
 from pipelines.service.jobs.store import JobError, JobStore
 from pipelines.service.training import samples as _samples
+from pipelines.service.training.run_progress import has_no_weights
 from pipelines.service.training.runs import (
     CheckedRun,
     RunOrder,
     check_not_shorter_than_saved,
     check_run,
+    protect_starts,
     read_run_file,
     replaces_a_model,
     resumed_order,
@@ -142,19 +146,29 @@ class Jobs(JobList):
             self._wake.set()
             return self._job(record)
 
-    def check_run(self, order: RunOrder) -> CheckedRun:
+    def check_run(self, order: RunOrder, owner: str = "") -> CheckedRun:
         """Check a new training run against the policy, its data and the cluster. Raises JobError as `submit`."""
         name, data = read_run_file(order, self.root)
-        self._check_empty(name)
+        if not self.may_start_again(name, owner):
+            self._check_empty(name)
         return check_run(order, name, data, self.root, self.policy, self._ray)
+
+    def may_start_again(self, run: str, owner: str) -> bool:
+        """Return whether a new run of this owner may take the name: their run has failed before it saved anything."""
+        record = self._store.records.get(run)
+        is_own = record is not None and (record.kind, record.owner, record.ended) == ("run", owner, "failed")
+        return is_own and has_no_weights(self.root.url(run))
 
     def submit_run(self, order: RunOrder, owner: str) -> Job:
         """Take a training run in. Raises JobError as `submit`."""
-        run = self.check_run(order)
+        run = self.check_run(order, owner)
         record = run.applied_to(Record(run.name, owner, now(), run.cpus, epoch=secrets.token_hex(4), action="train"))
         with self._store.lock:
+            if self.may_start_again(run.name, owner):
+                self.delete(run.name, by=owner)
             self._check_empty(run.name)
             try:
+                protect_starts(run.text, self.root)
                 self._store.write(record)  # first, so that a kill leaves nothing that the service cannot delete
                 self.storage(run.name).write(RUN_FILE, run.text.encode())
             except OSError as error:
@@ -175,7 +189,8 @@ class Jobs(JobList):
         Raises:
             JobError: 404 no such run, 409 no such stage or step, 422 another input than it takes, 429 too many.
         """
-        order = _samples.checked_order(self.get_run(run).output, stage, prompt, image, seed, steps)
+        found = self.get_run(run)
+        order = _samples.checked_order(found.output, found.record, stage, prompt, image, seed, steps)
         with self._store.lock:
             trained = self.get_run(run).record
             _samples.check_owners_limit(self._store.records.values(), owner)
@@ -188,6 +203,8 @@ class Jobs(JobList):
                 self._store.write(record)  # a service that is killed before the order is whole deletes it
                 if image is not None:
                     self.storage(record.id).write(IMAGE, image)
+                for step in order.steps:
+                    protect_step(Storage(f"{order.output}/{order.stage:02d}-{order.stage_name}"), step)
                 order.write(self.storage(record.id))
                 self._store.write(record.but(wanted="run"))
             except OSError as error:
@@ -268,7 +285,7 @@ class Jobs(JobList):
 
     def _resume_run(self, record: Record, changes: Sequence[str], despite: Collection[str]) -> Job:
         changed = None
-        if changes:
+        if changes or not has_no_weights(self.root.url(record.id)):  # what it has trained on may have changed
             order = resumed_order(record, self._store.run_file(record.id), changes)
             changed = check_run(order, *read_run_file(order, self.root), self.root, self.policy, self._ray)
             check_not_shorter_than_saved(self.root.url(record.id), changed.text)

@@ -13,12 +13,13 @@ from pipelines.job.cluster.ray_jobs import RayJob, RayJobs, RayUnreachable, Rese
 from pipelines.service.jobs.admission import check_scorers
 from pipelines.service.jobs.logs import last_message, save_log
 from pipelines.service.jobs.record import (
+    RUN_FILE,
     Record,
     now,
 )
 from pipelines.service.jobs.store import JobError, JobStore
 from pipelines.service.training import samples as _samples
-from pipelines.service.training.run_progress import saved_steps
+from pipelines.service.training.run_progress import is_finished_as_trained, saved_steps
 from pipelines.service.training.runs import run_policy
 from pipelines.spec.changes import Scoring, named_scorers
 
@@ -198,7 +199,16 @@ class Scheduler:
             record = self._store.records.get(record.id, record)
             if record.ended is not None:
                 return
-            self._store.write(self._after(record, seen))
+            self._store.write(self._unless_still_finished(self._after(record, seen)))
+
+    def _unless_still_finished(self, record: Record) -> Record:
+        """A finished run stays so if more steps were asked for, and it has failed before the first."""
+        storage = self._store.storage(record.id)
+        was_finished = record.kind == "run" and record.history and record.history[-1]["ended"] == "succeeded"
+        if not was_finished or record.ended != "failed" or not is_finished_as_trained(storage.url()):
+            return record
+        storage.write(RUN_FILE, storage.read("config.yaml"))
+        return record.but(ended="succeeded", message=f"It was not trained further: {record.message}")
 
     def _stopped_if_stuck(self, sample: Record) -> Record:
         if not _samples.is_stuck(sample, self._store.storage(sample.id)):

@@ -3,12 +3,15 @@
 // The path of the public URL, with which every link begins. The scripts are in /service/.
 export const ROOT = new URL("..", import.meta.url).pathname.slice(0, -1);
 
+const RETRY_MS = 2000;
+
 async function request(method, path, body) {
-  const answer = await fetch(ROOT + path, {method, headers: body ? {"Content-Type": "application/json"} : {}, body: body && JSON.stringify(body)});
+  const sent = {method, headers: body ? {"Content-Type": "application/json"} : {}, body: body && JSON.stringify(body)};
+  const answer = await fetch(ROOT + path, sent).catch(() => { throw Object.assign(new Error("there is no connection to the service"), {isAway: true}); });
   if (answer.ok) return answer;
   if (answer.status === 401) location.assign(`${ROOT}/login?next=${encodeURIComponent(location.pathname + location.search)}`);
-  const data = await answer.json().catch(() => ({detail: `the proxy answers ${answer.status}`}));
-  throw Object.assign(new Error(data.detail), {faults: data.faults, status: answer.status});
+  const data = await answer.json().catch(() => ({detail: `the proxy answers ${answer.status}`, isAway: true}));
+  throw Object.assign(new Error(data.detail), {faults: data.faults, status: answer.status, isAway: data.isAway});
 }
 
 export async function ask(method, path, body) {
@@ -17,3 +20,15 @@ export async function ask(method, path, body) {
 }
 
 export const askText = async path => (await request("GET", path)).text();
+
+// If the error says that the service is away, this calls `action` once it is back.
+export function whenBack(error, action) {
+  if (error.isAway) setTimeout(() => ask("GET", "/api/health").then(action, again => again.isAway ? whenBack(again, action) : action()), RETRY_MS);
+}
+
+// Shows a refusal in an element, in the page's words where it has them.
+export function complain(element, error) {
+  const text = Object.values(error.faults ?? {}).join("; ") || error.message;
+  Object.assign(element, {hidden: false, textContent: text});
+  whenBack(error, () => { element.hidden ||= element.textContent === text; });
+}

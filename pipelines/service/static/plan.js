@@ -28,8 +28,8 @@ export function clearPlan() {
   notes.replaceChildren();
 }
 
-// `dataset` and `decision` are empty unless the form has chosen the clips.
-export function showPlan({stages, cpus, gpus}, dataset, decision) {
+// `dataset` and `decision` are empty unless the form has chosen the clips. `fitted`: what the recipe has changed for them, and why.
+export function showPlan({stages, cpus, gpus}, dataset, decision, fitted) {
   const hasPhotos = stages.some(stage => stage.shapes.some(shape => shape.frames === 1));
   const rows = {
     ...stages.length > 1 && {Stage: stage => stage.name},
@@ -44,7 +44,7 @@ export function showPlan({stages, cpus, gpus}, dataset, decision) {
   table.append(make("tr", {}, make("td", {}, "Runs on"), make("td", {colSpan: stages.length}, gpus ? counted(gpus, "GPU") : `${counted(cpus, "CPU")}, without a GPU`)));
   table.hidden = false;
   table.classList.remove("outdated");
-  notes.replaceChildren(...[...new Set(stages.flatMap(stage => stage.warnings))].map(warning => make("li", {}, warning)));
+  notes.replaceChildren(...[...new Set([...fitted, ...stages.flatMap(stage => stage.warnings)])].map(warning => make("li", {}, warning)));
   if (stages.some(stage => stage.lacks_captions)) {
     const offer = make("a", {href: `${ROOT}/d/${dataset}/browse?${new URLSearchParams({decision, offer: "caption"})}`}, "Caption them");
     notes.append(make("li", {}, "Clips without a caption are trained on too, and teach the model no words. ", decision ? offer : ""));

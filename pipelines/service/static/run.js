@@ -1,13 +1,13 @@
 // The service's part of a run's page: Stop, Resume, the log and the run file.
-import {ask, askText} from "./ask.js";
+import {ask, askText, complain} from "./ask.js";
 
 const POLL_MS = 2000, NEAR_END_PX = 20;
 const [panel, stop, resume, refused, log, runFile] = ["controls", "stop", "resume", "refused", "run-log", "run-file"].map(id => document.getElementById(id));
-const resuming = document.getElementById("resuming"), length = document.getElementById("length");
-let stage = null, shownState = "";
+const resuming = document.getElementById("resuming"), length = document.getElementById("length"), copy = document.getElementById("copy");
+let stages = [], shownState = "";
 const path = `/api/jobs/${panel.dataset.run}`, mayChange = panel.dataset.may === "true";
 
-async function draw({state}) {
+async function draw({state, submitted}) {
   stop.hidden = !mayChange || !["queued", "starting", "running", "stopping"].includes(state);
   stop.disabled = state === "stopping";
   stop.textContent = state === "stopping" ? "Stopping …" : "Stop";
@@ -15,15 +15,17 @@ async function draw({state}) {
   resume.textContent = state === "succeeded" ? "Train further" : "Resume";
   resume.classList.toggle("primary", state !== "succeeded");
   length.required = state === "succeeded";
-  if (state !== shownState && !resuming.hidden) await offerLength();
-  shownState = state;
+  if (state + submitted !== shownState && !resuming.hidden) await offerLength();
+  shownState = state + submitted;
+  copy?.replaceChildren(state === "failed" ? "Correct and start again" : "Start a copy");
 }
 
-// It is that of the stage in which the run has ended.
+// It is that of the stage in which the run has ended, and of the other expert's. One that is done is never shortened.
 async function offerLength() {
-  const {training} = await ask("GET", `${path}/progress`), [first] = (await ask("GET", path)).spec.stages;
-  stage = training ?? {stage_number: 1, steps: first.steps};
-  Object.assign(length, {value: "", placeholder: stage.steps, title: `Of the stage ${stage.stage ?? first.name}`});
+  const {training} = await ask("GET", `${path}/progress`), {spec} = await ask("GET", path), last = (training?.stage_number ?? 1) - 1;
+  const all = spec.stages.map((stage, index) => ({...stage, index, isDone: index < last}));
+  stages = all.filter(stage => stage.index === last || (stage.expert && all[last].expert));
+  Object.assign(length, {value: "", placeholder: all[last].steps, title: `Of ${stages.map(stage => stage.name).join(" and ")}`});
 }
 
 async function act(action, body) {
@@ -31,7 +33,7 @@ async function act(action, body) {
   try {
     await draw(await ask("POST", `${path}/${action}`, body));
   } catch (error) {
-    Object.assign(refused, {hidden: false, textContent: error.message});
+    complain(refused, error);
   }
   resume.disabled = false;
 }
@@ -61,7 +63,8 @@ async function refresh() {
 stop.onclick = () => act("cancel");
 resuming.onsubmit = event => {
   event.preventDefault();
-  act("resume", length.value ? {changes: [`stages.${(stage?.stage_number ?? 1) - 1}.steps=${length.valueAsNumber}`]} : undefined);
+  const longer = stages.filter(({isDone, steps}) => !isDone || length.valueAsNumber > steps);
+  act("resume", length.value ? {changes: longer.map(({index}) => `stages.${index}.steps=${length.valueAsNumber}`)} : undefined);
 };
 log.ontoggle = showLog;
 runFile.ontoggle = showRunFile;

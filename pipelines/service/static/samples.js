@@ -1,5 +1,5 @@
 // A run's page: prompt saved steps, and watch their videos beside the starting model's.
-import {ask, ROOT} from "./ask.js";
+import {ask, complain as complainIn, ROOT} from "./ask.js";
 import {make} from "./make.js";
 import {count} from "./words.js";
 
@@ -8,10 +8,10 @@ const panel = document.getElementById("trying"), list = document.getElementById(
 const refused = document.getElementById("try-refused"), preview = document.getElementById("try-preview");
 const {run, me, admin} = panel.dataset, shown = new Map();
 const ENDED = ["succeeded", "failed", "cancelled"];
-const DOING = {queued: "It is in the queue.", starting: "A worker is starting.", running: "Sampling …", stopping: "Stopping …"};
+const DOING = {queued: "It is in the queue.", starting: "A worker is starting.", stopping: "Stopping …"};
 let stages = [], image = null, offered = "", hasChosenSteps = false, asked = 0, timer;
 
-const complain = error => Object.assign(refused, {hidden: false, textContent: error.message});
+const complain = error => complainIn(refused, error);
 const chosenStage = () => stages.find(stage => String(stage.number) === form.elements.stage.value);
 
 function drawForm() {
@@ -62,7 +62,8 @@ function stepPlayer(sample, step, file) {
 function entry(sample) {
   const hasEnded = ENDED.includes(sample.state), path = `/api/jobs/${sample.id}`;
   const act = () => (hasEnded ? ask("DELETE", path) : ask("POST", `${path}/cancel`)).then(refresh, complain);
-  const status = sample.waits_for ? `It ${sample.waits_for}.` : DOING[sample.state] ?? sample.message ?? (sample.state === "cancelled" ? "It was cancelled." : "");
+  const doing = sample.state === "running" ? `Sampling ${sample.progress} …` : DOING[sample.state];
+  const status = sample.waits_for ? `It ${sample.waits_for}.` : doing ?? sample.message ?? (sample.state === "cancelled" ? "It was cancelled." : "");
   const head = make("div", {className: "heading"}, make("b", {}, sample.prompt || "From an image"), make("span", {className: "hint"}, `seed ${sample.seed} · ${sample.owner}`));
   if (sample.state === "failed") head.append(make("a", {href: `${ROOT}${path}/logs`}, "Log"));
   if (form && (admin === "true" || sample.owner === me)) head.append(make("button", {onclick: act}, hasEnded ? "Delete" : "Cancel"));

@@ -5,8 +5,8 @@ from contextlib import suppress
 
 from pydantic import BaseModel, Field
 
-from pipelines.dashboard.run import read_status
-from pipelines.dashboard.run.folder import RunFolder
+from pipelines.dashboard.run import kept_steps, read_status
+from pipelines.dashboard.run.folder import RunFolder, in_page_words
 
 
 class Training(BaseModel):
@@ -45,7 +45,26 @@ def training_of(output: str, *, is_running: bool) -> Training | None:
 
 def for_a_browser(message: str) -> str:
     """Return a run's last message without the trainer's advice for a terminal."""
-    return re.sub(r"The same command resumes it; \S+ lists every attempt", "The log has the details.", message)
+    message = re.sub(r"The same command resumes it; \S+ lists every attempt", "The log has the details.", message)
+    return in_page_words(message)
+
+
+def is_finished_as_trained(output: str) -> bool:
+    """Return whether every stage has its result by the run file with which the trainer has last begun."""
+    with suppress(OSError):
+        run = RunFolder(output, is_as_asked=False)
+        return run.storage.exists("config.yaml") and all(each.is_done for each in read_status(run).stages)
+    return False
+
+
+def has_no_weights(output: str) -> bool:
+    """Return whether the run has saved nothing that would be lost with it."""
+    with suppress(OSError):
+        run = RunFolder(output)
+        return not any(
+            kept_steps(run, stage) or run.storage.names(f"{stage.folder}/checkpoints") for stage in run.stages
+        )
+    return False
 
 
 def saved_steps(output: str) -> int:

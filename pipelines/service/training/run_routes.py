@@ -141,10 +141,10 @@ def run_api(jobs: Jobs) -> APIRouter:
         response.headers["Location"] = f"/api/jobs/{job.record.id}"
         return JobOut.of(job)
 
-    @router.post("/runs/check", responses=fault_responses(409, 503), dependencies=[needs("submit")])
-    def check_run(wanted: RunIn) -> RunCheck:
+    @router.post("/runs/check", responses=fault_responses(409, 503))
+    def check_run(wanted: RunIn, principal: Submitter) -> RunCheck:
         """Check a training run as for submitting it, and queue nothing."""
-        run = jobs.check_run(replace(wanted.order(), estimates=True))
+        run = jobs.check_run(replace(wanted.order(), estimates=True), principal.name)
         stages = [StagePlan(**each) for each in run.stages]
         return RunCheck(name=run.name, cpus=run.cpus, gpus=run.gpus, notes=run.notes, stages=stages)
 

@@ -18,9 +18,10 @@ import yaml
 from curation.data_files import read_yaml
 from curation.fetch.input_policy import InputPolicy
 from curation.plural import plural
+from curation.runs.files import STEPS, protect_step
 from curation.storage.storage import Storage
 from pipelines.dashboard.run import kept_steps
-from pipelines.dashboard.run.folder import RunFolder
+from pipelines.dashboard.run.folder import RunFolder, in_page_words
 from pipelines.job.cluster.ray_jobs import RayJobs
 from pipelines.job.resources.nodes import largest, total
 from pipelines.service.jobs.admission import job_name, live_nodes
@@ -90,7 +91,8 @@ def replaces_a_model(output: Storage, text: str, new_text: str) -> bool:
     """Return whether the new run file trains a finished stage further. The trainer refuses other changes to one."""
     stages = zip(read_yaml(text)["stages"], read_yaml(new_text)["stages"], strict=False)
     for number, (old, new) in enumerate(stages, start=1):
-        if new["steps"] != old.get("steps") and output.exists(f"{number:02d}-{new['name']}/model"):
+        names = output.names(f"{number:02d}-{new['name']}")
+        if new["steps"] != old.get("steps") and ("model" in names or ("lora" in names and STEPS not in names)):
             return True
     return False
 
@@ -104,6 +106,14 @@ def check_not_shorter_than_saved(output: str, new_text: str) -> None:
             if new["steps"] < saved:
                 way_out = "choose at least that length, or download an earlier step"
                 raise JobError(409, f"the stage {stage.name} has saved step {saved} already; {way_out}")
+
+
+def protect_starts(text: str, root: Storage) -> None:
+    """Keep the saved steps of the service's runs from which this run file starts. Raises OSError."""
+    for stage in read_yaml(text)["stages"]:
+        start = (stage["lora"] or {}).get("start", "")
+        if found := re.match(rf"{re.escape(root.url())}/([^/]+/[^/]+)/{STEPS}/step-(\d+)", start):
+            protect_step(Storage(root.url(found[1])), int(found[2]))
 
 
 def read_run_file(order: RunOrder, root: Storage) -> tuple[str, dict[str, Any]]:
@@ -175,6 +185,15 @@ def _folders_among(places: Sequence[str], root: Storage) -> list[str]:
 #
 # Loading PyTorch takes far longer than an answer, so the process stays for the next question, until it has been idle.
 
+_ABOUT_A_KEY = re.compile(
+    r"(?:run file: |--from [^:]+: |stage [^:]+: )*(?:stages\.[^.]+\.)?(?P<key>[-\w.]+(?: x \w+)*):? (?P<cause>.*)"
+)
+_FIELDS = {
+    "--from": "start", "model.start": "start", "--lora": "lora", "lora.start": "lora", "--all-weights": "weights",
+    "compute.fp8_base": "weights", "--task": "task", "height x width": "size", "frames x height x width": "size",
+    "frame_buckets": "frames", "lora.rank": "rank",
+} | {key: key for key in ("task", "size", "frames", "rank", "steps", "learning_rate", "trigger_word")}  # fmt: skip
+"""The form's fields, by the options and keys with which the trainer's refusals begin."""
 _PROGRAM = "model.commands.for_service"
 _PATIENCE_S = 240.0
 _IDLE_S = 900.0
@@ -187,8 +206,17 @@ def ask_trainer(action: str, **arguments: Any) -> dict[str, Any]:
     """Return its answer. Raises JobError: 403 what may not be read, 422 any other refusal."""
     answer = _run_program({"action": action, **arguments})
     if "error" in answer:
-        raise JobError(403 if answer["is_forbidden"] else 422, " ".join(answer["error"].split()))
+        message = " ".join(answer["error"].split())
+        raise JobError(403 if answer["is_forbidden"] else 422, message, _fault_in(message))
     return answer
+
+
+def _fault_in(message: str) -> dict[str, str]:
+    """Return the cause as a page says it, by the field of the form that it is about, or by "" if there is none."""
+    found = _ABOUT_A_KEY.fullmatch(message)
+    if found is None or found["key"] not in _FIELDS:
+        return {"": in_page_words(message)}
+    return {_FIELDS[found["key"]]: in_page_words(found["cause"])}
 
 
 class _Program:
@@ -216,6 +244,8 @@ class _Program:
         with suppress(BrokenPipeError):
             print(json.dumps(request), file=self._process.stdin, flush=True)
         line = self._process.stdout.readline()
+        if not line.endswith("\n"):
+            self._process.wait()  # it closes its answers before it prints why
         deadline.cancel()
         if line.endswith("\n"):
             return dict(json.loads(line))

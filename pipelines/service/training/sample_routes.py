@@ -7,7 +7,7 @@ from typing import Annotated
 from fastapi import APIRouter, Path, Query, Request, Response
 from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
 
-from curation.runs.sample_files import IMAGE, NO_START, START, TRAINED, SampleOrder, step_video
+from curation.runs.sample_files import IMAGE, NO_START, PROGRESS, START, TRAINED, SampleOrder, step_video
 from curation.url_secrets import public
 from pipelines.dashboard.common.files import ranged
 from pipelines.service.jobs.job_list import Job
@@ -51,6 +51,7 @@ class SampleOut(BaseModel):
     files: list[str] = Field(description=f"Below /api/samples/ID/: {TRAINED} or each step-N.mp4, {START}, {IMAGE}.")
     steps: list[int] = Field([], description="Those that were asked for.")
     stage_number: int = 1
+    progress: str = Field("", description="Which of its videos is being made.")
 
 
 class StageOut(BaseModel):
@@ -86,7 +87,8 @@ def sample_api(jobs: Jobs) -> APIRouter:
     @router.get("", responses=fault_responses(404, 409), dependencies=[needs("read")])
     def list_samples(run: Annotated[str, Query(pattern=JOB_ID)]) -> SamplesOut:
         """A run's stages with saved steps, and its samples."""
-        stages = open_stages(jobs.get_run(run).output)
+        found = jobs.get_run(run)
+        stages = open_stages(found.output, found.record)
         samples = []
         for job in jobs.samples(run):
             with suppress(OSError):  # it was deleted meanwhile
@@ -116,4 +118,5 @@ def _described(jobs: Jobs, job: Job) -> SampleOut:
         stage=order.stage_name, step=order.step, prompt=order.prompt, seed=order.seed,
         files=[name for name in (TRAINED, *map(step_video, order.steps), START, IMAGE) if name in names],
         steps=order.steps, stage_number=order.stage,
+        progress=storage.read(PROGRESS).decode() if PROGRESS in names else "",
     )  # fmt: skip

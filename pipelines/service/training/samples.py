@@ -44,14 +44,18 @@ class OpenStage(NamedTuple):
     trigger_word: str
 
 
-def open_stages(output: str) -> list[OpenStage]:
+def open_stages(output: str, record: Record) -> list[OpenStage]:
     """Raises JobError(409) if the run's files cannot be read."""
     run, found = RunFolder(output), []
     try:
         is_wan = run.config.get("model", {}).get("family") == "wan"  # SVD's image-to-video has no text encoder
         for progress, keys in zip(read_status(run).stages, run.config.get("stages", ()), strict=False):
             stage, takes = progress.stage, _INPUTS.get(keys.get("task"))
-            if takes and (steps := [each.step for each in kept_steps(run, stage)]):
+            is_at_rest = (
+                progress.is_done or record.ended is not None
+            )  # else its checkpoints are gone when a worker is free
+            steps = [each.step for each in kept_steps(run, stage) if is_at_rest or each.kind != "checkpoint"]
+            if takes and steps:
                 takes_both, word = takes == "image" and is_wan, str(keys.get("trigger_word") or "")
                 found.append(OpenStage(stage.number, stage.name, steps, progress.is_done, takes, takes_both, word))
     except OSError as error:
@@ -60,12 +64,18 @@ def open_stages(output: str) -> list[OpenStage]:
 
 
 def checked_order(
-    output: str, number: int, prompt: str | None, image: bytes | None, seed: int, steps: Sequence[int] = ()
+    output: str,
+    record: Record,
+    number: int,
+    prompt: str | None,
+    image: bytes | None,
+    seed: int,
+    steps: Sequence[int] = (),
 ) -> SampleOrder:
     """Raises JobError: 409 a stage or step that cannot be sampled, 422 an input that it does not take."""
     if "://" in output:
         raise JobError(409, "a run on an object store cannot be sampled here; download its model")
-    stage = next((each for each in open_stages(output) if each.number == number), None)
+    stage = next((each for each in open_stages(output, record) if each.number == number), None)
     if stage is None:
         what = "a finished stage, or one with a saved step, that makes videos from a prompt or an image"
         raise JobError(409, f"stage {number} is not {what}")

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from curation.fetch.input_policy import Forbidden, InputPolicy
+from curation.runs.model_record import loras_in, read_record
 from curation.url_secrets import public
 from pipelines.dashboard.common.navigation import links
 from pipelines.dashboard.run import differing_settings, kept_steps, latest_losses, read_status
@@ -15,6 +16,7 @@ from pipelines.dashboard.run.folder import RunFolder
 from pipelines.service.jobs.job_list import Job
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.store import JobError
+from pipelines.service.training.run_progress import for_a_browser
 from pipelines.service.uploads.photos import photo_names
 
 TRAIN_LINK = "/jobs/{dataset}/train"
@@ -31,7 +33,7 @@ class RunRow(NamedTuple):
     held_out_loss: float | None = None
 
 
-def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str) -> dict[str, Any]:
+def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str, owner: str) -> dict[str, Any]:
     """Return the values of the template. Raises JobError.
 
     Args:
@@ -44,13 +46,19 @@ def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str) -> dict[st
     if copy:
         copied = jobs.get_run(copy).record
         dataset = next((name for name in copied.reads if name in datasets), "")
-        values |= {"copied": copied, "settings": jobs.settings(copy), "name": jobs.free_name(f"{copy}-copy")}
+        values |= {
+            "copied": copied,
+            "settings": jobs.settings(copy),
+            "failure": for_a_browser(public(copied.message or "")) if copied.ended == "failed" else "",
+        }
+        values["name"] = copy if jobs.may_start_again(copy, owner) else jobs.free_name(f"{copy}-copy")
     elif dataset:
         jobs.check_has_dataset(dataset)
-        values |= {"models": starting_models(jobs), "name": jobs.free_name(f"{dataset}-model")}
         photos = _photos(jobs, dataset)
-        values |= {"loras": starting_loras(jobs), "photos": photos}
+        values |= {"name": jobs.free_name(f"{dataset}-model"), "photos": photos}
         values["only_photos"] = photos and not _has_clips(jobs, dataset)
+    if copy or dataset:
+        values |= {"models": starting_models(jobs), "loras": starting_loras(jobs)}
     if not dataset:
         return values | {"dataset": "", "runs": []}
     runs = [job for job in listed if job.record.kind == "run" and dataset in job.record.reads]
@@ -113,10 +121,11 @@ _DEPTH = 2  # as in models/wan
 
 
 class StartingModel(NamedTuple):
-    """A model's folder, and what the form calls it."""
+    """A model's folder or a LoRA, and what the form calls it. `base` is the end of the path of a LoRA's model."""
 
     path: str
     title: str
+    base: str = ""
 
 
 def starting_models(jobs: Jobs) -> list[StartingModel]:
@@ -126,7 +135,16 @@ def starting_models(jobs: Jobs) -> list[StartingModel]:
 
 def starting_loras(jobs: Jobs) -> list[StartingModel]:
     """Return the LoRAs in the input folders, and then the runs' saved steps, the newest first."""
-    return _of_inputs_and_runs(jobs, _lora_files, _saved_loras)
+    found = _of_inputs_and_runs(jobs, _lora_files, _saved_loras)
+    return [each._replace(base=each.base or _base_of(Path(each.path), jobs.policy)) for each in found]
+
+
+def _base_of(lora: Path, policy: InputPolicy) -> str:
+    with suppress(Forbidden, OSError, ValueError):  # the recipe says what is wrong with it
+        policy.check(str(lora := loras_in(lora)[0]))
+        if record := read_record(lora):
+            return f"/{record.base_model}"
+    return ""
 
 
 def _of_inputs_and_runs(
@@ -155,11 +173,12 @@ def _finished_models(job: Job) -> Iterator[StartingModel]:
 
 def _saved_loras(job: Job) -> list[StartingModel]:
     run, found = RunFolder(job.output), []
+    base = str(run.config.get("model", {}).get("start", "random"))
     for stage in run.stages:
         name = f"the run {job.record.id}" + (f", stage {stage.name}" if len(run.stages) > 1 else "")
         for saved in reversed(kept_steps(run, stage)):
             if saved.kind == "lora":
-                found.append(StartingModel(f"{job.output}/{saved.folder}", f"{name}, step {saved.step}"))
+                found.append(StartingModel(f"{job.output}/{saved.folder}", f"{name}, step {saved.step}", base))
     return found
 
 
@@ -169,6 +188,8 @@ def _lora_files(folder: Path, policy: InputPolicy, depth: int) -> list[Path]:
         policy.check(str(folder))
         if (folder / _INDEX).is_file():
             return []
+        if loras_in(folder) != [folder]:  # the download of two experts
+            return [folder]
         with os.scandir(folder) as entries:
             inner = sorted((Path(each.path), each.is_dir()) for each in islice(entries, _MOST_ENTRIES))
     except (Forbidden, OSError):
@@ -198,20 +219,24 @@ def check_start(start: str, policy: InputPolicy) -> None:
     """Raise JobError unless this is a folder that a run may read."""
     _check_allowed("start", start, "a model's folder", policy)
     if not os.path.isdir(start):
-        raise JobError(422, f"start: {start} is no folder")
+        raise _refusal(422, "start", f"{start} is no folder")
 
 
 def check_lora(lora: str, policy: InputPolicy) -> None:
     """Raise JobError unless this is a file or folder that a run may read."""
     _check_allowed("lora", lora, "a LoRA", policy)
     if not os.path.exists(lora):
-        raise JobError(422, f"lora: {lora} is not there")
+        raise _refusal(422, "lora", f"{lora} is not there")
 
 
 def _check_allowed(key: str, path: str, what: str, policy: InputPolicy) -> None:
     if not path.startswith("/") or "\0" in path:
-        raise JobError(422, f"{key}: {path!r} is not the absolute path of {what} on the server")
+        raise _refusal(422, key, f"{path!r} is not the absolute path of {what} on the server")
     try:
         policy.check(path)
     except Forbidden as error:
-        raise JobError(403, f"{key}: {error}") from None
+        raise _refusal(403, key, str(error)) from None
+
+
+def _refusal(status: int, key: str, cause: str) -> JobError:
+    return JobError(status, f"{key}: {cause}", {key: cause})

@@ -82,7 +82,7 @@ def test_a_truncated_photo_is_a_bad_sample_and_a_changed_one_stops_the_run(tmp_p
     file.write_bytes(file.read_bytes()[:-2000])
     with pytest.raises(ShardError, match=r"photo\.0\.jpg was changed or deleted.*train update"):
         whole.dataset[0, 0]
-    with pytest.raises(SampleError, match=r"photo_0_jpg.*truncated"):
+    with pytest.raises(SampleError, match=r"photo\.0\.jpg.*truncated"):
         opened(tmp_path).dataset[0, 0]
 
 

@@ -130,3 +130,19 @@ def test_validation_takes_ones_own_prompts_and_images(tmp_path, shards, newer_wa
 def test_validation_that_cannot_work_is_refused_before_training(tmp_path, shards, newer_wan, task, keys, message):
     with pytest.raises((ConfigError, DataError), match=message):
         list(validate(lora_run(tmp_path, shards, newer_wan, 1, saving=keys, task=task)))
+
+
+def test_the_last_step_has_a_validation_video_also_if_the_run_was_stopped_there(tmp_path, shards, wan):
+    def sampled_steps(output):
+        return [int(path.name.split("-")[1]) for path in sorted(output.glob("01-a/samples/*.mp4"))]
+
+    run(lora_run(tmp_path / "whole", shards, wan, 3, validate=2))
+    assert sampled_steps(tmp_path / "whole") == [2, 3]
+    with pytest.raises(Interrupted):
+        run(
+            lora_run(tmp_path / "cut", shards, wan, 9, validate=5),
+            on_progress=lambda _: signal.raise_signal(signal.SIGTERM),
+        )
+    step = saved_steps(Storage(tmp_path / "cut/01-a"))[-1]
+    run(lora_run(tmp_path / "cut", shards, wan, step, validate=5))
+    assert sampled_steps(tmp_path / "cut") == [step]

@@ -108,7 +108,8 @@ def test_the_exported_model_gives_the_video_that_was_validated(
     exported = VideoModel.load(tmp_path / "01-base/model" if is_lora else result)
     if is_lora:
         LoraAdapters(exported.unet).load(result)
-    [(asked, video)] = validated
+    assert len(validated) == len(stages)  # each at its last step
+    asked, video = validated[-1]
     torch.testing.assert_close(sample_like(exported, *asked), video, atol=1e-4, rtol=0)
 
 

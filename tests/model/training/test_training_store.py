@@ -64,6 +64,7 @@ def test_a_chain_resumes_from_the_store_and_ends_as_on_a_disk(s3_bucket, shards,
     for name in (f"01-a/model/{UNET}", "02-b/lora/adapter_model.safetensors"):
         assert store.read(name) == Path("disk", name).read_bytes()
     stored, local = (_without_random_names(file_sizes(f)) for f in (StorePath(url), Path("disk")))
+    stored = [name for name in stored if not name.startswith("01-a/samples/step-00000001")]  # it had ended there
     assert stored == [name for name in local if name != ".lock"]
     assert store.list("01-a/tensorboard")
     metrics = store.read("01-a/metrics.jsonl")

@@ -14,9 +14,11 @@ from tests.pipelines.service.service_rig import free_port
 
 
 @contextmanager
-def serving(jobs: Jobs, tokens: TokenStore | None, port: int | None = None) -> Iterator[str]:
+def serving(
+    jobs: Jobs, tokens: TokenStore | None, port: int | None = None, *, dashboard: bool = False
+) -> Iterator[str]:
     port = port or free_port()
-    app = create_app(jobs, tokens, dashboard=False)
+    app = create_app(jobs, tokens, dashboard=dashboard)
     # Configuring the logging anew closes all handlers, and absl's then closes the stream that pytest captures.
     server = uvicorn.Server(uvicorn.Config(app, host="127.0.0.1", port=port, log_level="error", log_config=None))
     thread = threading.Thread(target=server.run, daemon=True)

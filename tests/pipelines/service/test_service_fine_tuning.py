@@ -174,3 +174,27 @@ def test_the_page_lists_a_datasets_runs_with_the_settings_that_differ(service: S
     assert 'value="first-copy"' in service.http.get("/train", params={"copy": "first"}).text
     assert "<option>corpus</option>" in service.http.get("/train").text
     refused(service.http.get("/train", params={"copy": "corpus"}), 404, "is no training run")
+
+
+@pytest.mark.parametrize(
+    ("model", "change", "field", "cause"),
+    [
+        ("wan", "stages.0.width=40", "size", "must be multiples of 16"),
+        ("wan", "stages.0.frames=1002", "frames", "one frame and then groups of four"),
+        ("wan", "stages.0.lora.start=LORA", "lora", "does not fit this model"),
+        ("wan", "stages.0.task=image_to_video", "task", "trains only"),
+        ("svd", "stages.0.width=36", "size", "must be multiples of 8"),
+        ("svd", "stages.0.lora.start=LORA", "lora", "does not fit this model"),
+        ("tiny", "stages.1.width=34", "size", "must be multiples of"),
+    ],
+)
+def test_what_the_run_would_refuse_is_refused_before_the_queue(service: Service, model, change, field, cause) -> None:
+    lora, layer = service.folder / "films/other.safetensors", "diffusion_model.blocks.0.self_attn.q"
+    save_file({f"{layer}.lora_A.weight": torch.ones(2, 48), f"{layer}.lora_B.weight": torch.ones(48, 2)}, lora)
+    if model == "wan":
+        write_wan(service.folder / "films/models/wan")
+    made = service.http.get("/api/jobs/corpus/recipe?size=tiny") if model == "tiny" else recipe(service, model)
+    order = {"run_file": made.json()["run_file"], "changes": [change.replace("LORA", str(lora))]}
+    answer = service.http.post("/api/runs", json=order)
+    refused(answer, 422, cause)
+    assert cause in answer.json()["faults"][field]

@@ -16,10 +16,14 @@ from pipelines.service.training import runs
 # Loading PyTorch for each case would take most of a minute.
 STAND_IN = """
 import json, os, sys, time
-for line in sys.stdin:
-    request = json.loads(line)
-    time.sleep(request.get("sleep_s", 0))
-    print(json.dumps({"pid": os.getpid(), "half": 1 / request.get("by", 2)}), flush=True)
+try:
+    for line in sys.stdin:
+        request = json.loads(line)
+        time.sleep(request.get("sleep_s", 0))
+        print(json.dumps({"pid": os.getpid(), "half": 1 / request.get("by", 2)}), flush=True)
+finally:  # like the trainer, it closes its answers before Python prints the error
+    os.close(1)
+    time.sleep(0.2)
 """
 
 

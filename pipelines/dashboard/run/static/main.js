@@ -36,6 +36,7 @@ async function update(isCurrent) {
   if (found.stage !== status?.stage) latest = {};
   status = found;
   fill("summary", status.summary);
+  fill("notices", status.notices);
   fill("interruptions", status.interruptions);
   showTimes();
   showLatest();
