@@ -203,7 +203,7 @@ def _decision_and_missing(dataset: str, decision: str | None) -> tuple[str, list
         raise ConfigError(
             f"{dataset}: no dataset with a decision; name the output of `clipmill curate`, or a folder of photos"
         )
-    name = decision or _decision_for(_PARTS[0], records)
+    name = decision or _decision_for(_PARTS[0], records, "")
     if name not in records:
         raise ConfigError(f"{dataset} has no decision {name!r}; there are: {', '.join(records)}")
     return name, _missing(storage, dataset, name, records)
