@@ -8,6 +8,7 @@ from typing import NamedTuple
 from uuid import uuid4
 
 from curation.clips.delivery import Delivery
+from curation.clips.mp4 import plain_copy
 from curation.errors import CannotDecode
 from curation.lists.quantities import write_bytes
 from curation.machine import workers_in_memory
@@ -29,8 +30,8 @@ def rendered(stored: Sequence[bytes], delivery: Delivery, limits: watchdog.Limit
         CannotDecode: also with the reason `timeout`, `out_of_memory` or `crashed`.
         OSError: a process cannot be started, or cannot write its temporary files.
     """
-    if delivery.is_stored and len(stored) == 1:
-        return list(stored)
+    if delivery.is_stored and len(stored) == 1 and (copy := plain_copy(stored[0])):
+        return [copy]
     with _places:
         stop_if_abandoned()
         return _rendered_in_child(stored, delivery, limits)

@@ -22,6 +22,7 @@ from curation.clips.check import check_clip
 from curation.clips.clip import ClipSpan, EncodedClip
 from curation.clips.encode import OUR_SPS_ID, Encoded, PieceEncoder, whole_clip_codec
 from curation.clips.layout import Layout
+from curation.clips.mp4 import without_user_data
 from curation.clips.mux import Sample, VideoTrack, _filtered, encoded_track, write_mp4
 from curation.clips.plan import COPIED_CODECS
 from curation.clips.quantizer import Quantizers, coarsest_qp_of
@@ -185,6 +186,7 @@ class Job:
             sound = None
             data = write_mp4(track, None)
         if layout.copied:
+            data = without_user_data(data)
             with suppress(av.error.FFmpegError):  # a bitstream that the filter cannot parse keeps the container's tags
                 data = retagged(data, info)
         # FFmpeg drops the key frame after a splice in HEVC where its count (POC) is that of one of ours that it still

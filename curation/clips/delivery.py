@@ -5,7 +5,7 @@
 
 The steps, in order: the time range (`span`), the rectangle (`box`), repeated frames, then the format's size and rate.
 A clip that is only trimmed, or cropped in its header, keeps its packets.
-Whatever is re-encoded is upright, has square pixels and is tone-mapped.
+Whatever is delivered is upright and has square pixels, and whatever is re-encoded is tone-mapped.
 """
 
 import math
@@ -37,6 +37,8 @@ BOX_COLUMNS = (
 """The columns that `boxes` reads, besides `MANUAL_CROP`."""
 SOURCE_BITS, DISTINCT_FRAMES = ENCODING_COLUMNS = ("bits_per_pixel_of_source", "distinct_frame_mask")
 """What a job notes for encoding a clip again. The clips of releases before 0.10 have neither."""
+DISPLAY_TRANSFORM = "display_transform"
+"""The column that says whether a clip must be encoded to be upright with square pixels. If null, its file tells."""
 COLUMNS = (
     *BOX_COLUMNS,
     *MANUAL_CROP,
@@ -47,6 +49,7 @@ COLUMNS = (
     "true_fps",
     "codec",
     "tone_mapping",
+    DISPLAY_TRANSFORM,
     CORRECTION,
     OVERLAY_BOXES,
     *ENCODING_COLUMNS,
@@ -177,6 +180,8 @@ class Delivery:
     """A person has drawn its crop or an overlay, which may hide something."""
     is_joined: bool = False
     """It is made of several stored clips."""
+    is_transformed: bool = False
+    """Its row says that players rotate, flip or stretch it."""
 
     @property
     def coarsest_qp(self) -> int | None:
@@ -207,6 +212,11 @@ class Delivery:
         return not (self.is_cropped or self._changes_more)
 
     @property
+    def plays_as_stored(self) -> bool:
+        """Whether the stored clip shows the same in a player, which rotates and stretches frames by itself."""
+        return replace(self, is_transformed=False).is_stored
+
+    @property
     def may_be_copied(self) -> bool:
         """Whether a smart cut and a header crop can make it, as far as its row tells."""
         if self.is_stored or self._needs_encoding or self.is_joined:
@@ -226,7 +236,7 @@ class Delivery:
 
     @property
     def _needs_encoding(self) -> bool:
-        other_pixels = self.is_converted or self.stored.tone_mapping in TONE_MAPPED
+        other_pixels = self.is_converted or self.stored.tone_mapping in TONE_MAPPED or self.is_transformed
         return bool(self.distinct or self.pieces or other_pixels or self.format.audio != "keep")
 
     @property
@@ -315,15 +325,21 @@ class Delivery:
 
 
 def plan_delivery(
-    row: Mapping[str, Any], crop_limit: float | None, format: OutputFormat = AS_STORED, *, masks: bool = False
+    row: Mapping[str, Any],
+    crop_limit: float | None,
+    format: OutputFormat = AS_STORED,
+    *,
+    masks: bool = False,
+    box: Box | None = None,
 ) -> Delivery:
     """The delivery of the clip with this row. Of `COLUMNS`, those that were not measured may be missing.
 
     Args:
         crop_limit: the largest `crop_loss` of a decision with `crop: auto`; None if only manual corrections apply.
         masks: the decision also says `overlays: mask`.
+        box: from `boxes`, which is much faster for many clips at once.
     """
-    delivery = _with_repairs(row, crop_limit, format, masks=masks)
+    delivery = _with_repairs(row, crop_limit, box or _box(row, crop_limit), format, masks=masks)
     correction = correction_of(row)
     has_jobs_repeats = delivery.distinct and not correction
     mask = int(row.get(DISTINCT_FRAMES) or "0", 16) if has_jobs_repeats else 0
@@ -334,10 +350,20 @@ def plan_delivery(
         distinct_mask=mask,
         is_drawn=has_mark or row.get(MANUAL_CROP[0]) is not None,
         is_joined=correction is not None and len(correction.parts) > 1,
+        is_transformed=bool(row.get(DISPLAY_TRANSFORM)),
     )
 
 
-def _with_repairs(row: Mapping[str, Any], crop_limit: float | None, format: OutputFormat, *, masks: bool) -> Delivery:
+def _box(row: Mapping[str, Any], crop_limit: float | None) -> Box:
+    if crop_limit is None and row.get(MANUAL_CROP[0]) is None:
+        return Box(0, 0, row.get("width", 0), row.get("height", 0))
+    numbers = {name: np.array([row.get(name)], np.float64) for name in (*BOX_COLUMNS, *MANUAL_CROP)}
+    return Box(*boxes(numbers, crop_limit)[0].tolist())
+
+
+def _with_repairs(
+    row: Mapping[str, Any], crop_limit: float | None, box: Box, format: OutputFormat, *, masks: bool
+) -> Delivery:
     stored = Stored._make(row.get(name) for name in Stored._fields)
     used, span, correction = stored.frames, None, correction_of(row)
     if correction and (footage := correction.footage):  # the row's frames and duration are those of the span
@@ -347,13 +373,9 @@ def _with_repairs(row: Mapping[str, Any], crop_limit: float | None, format: Outp
     if trim:
         used = trim.span.frames
         span = Stretch(trim.start + (span.start if span else 0), used)
-    if crop_limit is None and row.get(MANUAL_CROP[0]) is None:
-        return Delivery(stored, Box(0, 0, stored.width, stored.height), span=span, format=format)
-    numbers = {name: np.array([row.get(name)], np.float64) for name in (*BOX_COLUMNS, *MANUAL_CROP, "true_fps")}
-    box = Box(*boxes(numbers, crop_limit)[0].tolist())
     if crop_limit is None:
         return Delivery(stored, box, span=span, format=format)
-    rate_fps = float(delivered_rate(stored.rate_fps, numbers["true_fps"])[0])
+    rate_fps = float(delivered_rate(stored.rate_fps, row.get("true_fps") or 0))
     frames = max(1, int(used * rate_fps / stored.rate_fps + 0.01))
     distinct = Distinct(frames, rate_fps) if frames < used else None
     if trim:  # at a variable frame rate, a part has a rate of its own

@@ -20,6 +20,7 @@ from av.container import OutputContainer
 from av.video.stream import VideoStream
 
 from curation.clips.encode import Encoded
+from curation.clips.mp4 import boxes
 from curation.clips.sound import Sound
 from curation.video.bitstream import nal_units
 from curation.video.color import Color
@@ -175,36 +176,24 @@ def _encoded(sound: Sound, stream: AudioStream) -> Iterator[tuple[float, av.Pack
 
 def index_first(data: bytes) -> bytes:
     """The same mp4 with `moov` before `mdat`, so that playing needs no jump to the end."""
-    boxes = [(kind, at, size) for kind, at, size in _boxes(data, 0, len(data)) if kind != b"free"]
-    order = sorted(boxes, key=lambda box: (b"ftyp", b"moov", b"mdat").index(box[0]))
-    moved_to = sum(size for kind, _, size in order if kind != b"mdat")
-    media = next(at for kind, at, _ in boxes if kind == b"mdat")
+    order = [box for box in boxes(data, 0, len(data)) if box.kind != b"free"]
+    order.sort(key=lambda box: (b"ftyp", b"moov", b"mdat").index(box.kind))
+    moved_to = sum(box.end - box.start for box in order if box.kind != b"mdat")
+    media = next(box.start for box in order if box.kind == b"mdat")
     out = []
-    for kind, at, size in order:
-        part = bytearray(data[at : at + size])
-        if kind == b"moov":
+    for box in order:
+        part = bytearray(data[box.start : box.end])
+        if box.kind == b"moov":
             _shift_chunks(part, 8, len(part), moved_to - media)
         out.append(bytes(part))
     return b"".join(out)
 
 
-def _boxes(data: bytes | bytearray, at: int, end: int) -> Iterator[tuple[bytes, int, int]]:
-    """(type, offset, size) of the boxes in data[at:end]."""
-    while at + 8 <= end:
-        size, kind = struct.unpack_from(">I4s", data, at)
-        if size == 1:
-            size = struct.unpack_from(">Q", data, at + 8)[0]
-        elif size == 0:
-            size = end - at
-        yield kind, at, size
-        at += size
-
-
 def _shift_chunks(moov: bytearray, at: int, end: int, by: int) -> None:
     """Add `by` to every chunk offset."""
-    for kind, start, size in list(_boxes(moov, at, end)):
+    for kind, start, content, its_end in list(boxes(moov, at, end)):
         if kind in (b"trak", b"mdia", b"minf", b"stbl"):
-            _shift_chunks(moov, start + 8, start + size, by)
+            _shift_chunks(moov, content, its_end, by)
         elif kind in (b"stco", b"co64"):
             count = struct.unpack_from(">I", moov, start + 12)[0]
             form = f">{count}{'I' if kind == b'stco' else 'Q'}"

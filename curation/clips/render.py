@@ -22,6 +22,7 @@ from curation.clips.clip import ClipSpan, EncodedClip, Stretch
 from curation.clips.cut import _layouts, cut_clips
 from curation.clips.delivery import HEADER_CODECS, Box, Delivery, Size
 from curation.clips.encode import Encoded, PieceEncoder
+from curation.clips.mp4 import has_display_transform, plain_copy, without_user_data
 from curation.clips.mux import _filtered, encoded_track, write_mp4
 from curation.clips.quantizer import Quantizers
 from curation.clips.sound import Sound, SoundReader
@@ -53,12 +54,12 @@ def render(data: bytes, delivery: Delivery) -> bytes:
 
 def render_pieces(data: bytes, delivery: Delivery) -> Iterator[bytes]:
     """An mp4 for each piece of the delivery, or one for all of it. Raises CannotDecode."""
-    if delivery.is_stored:
-        yield data
+    if delivery.is_stored and (made := plain_copy(data)):
+        yield made
         return
     with _opened(data) as info:
         if delivery.may_be_copied and (made := copied(data, info, delivery)):
-            yield made
+            yield without_user_data(made)
         else:
             yield from _encoded_pieces(info, delivery)
 
@@ -197,9 +198,7 @@ def copied(data: bytes, info: VideoInfo, delivery: Delivery) -> bytes | None:
     """Return the mp4 of a delivery that `may_be_copied`, or None if this clip must be encoded after all."""
     if (info.color or Color()).tone_mapping != "none" or info.frames < delivery.stored.frames:
         return None
-    # Scaling leaves many videos with pixels such as 4096:4095, which change the width by less than a pixel.
-    is_upright = not (info.rotation or info.flipped) and info.display_size == (info.width, info.height)
-    if delivery.is_cropped and not (is_upright and info.codec in HEADER_CODECS):
+    if has_display_transform(data) or (delivery.is_cropped and info.codec not in HEADER_CODECS):
         return None
     if delivery.box.left and info.pixel_format not in _WITH_LEFT_OFFSET:
         return None

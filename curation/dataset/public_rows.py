@@ -1,8 +1,9 @@
-"""`curation.url_secrets` for tables."""
+"""`curation.url_secrets` and `curation.dataset.job_inputs` for tables."""
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.job_inputs import JobInputs
 from curation.url_secrets import MAY_HAVE_SECRETS, public, without_secrets
 
 
@@ -12,6 +13,13 @@ def public_rows(rows: pa.RecordBatch) -> pa.RecordBatch:
         pa.array(public(each.to_pylist()), each.type) if _may_have_secrets(each) else each for each in rows.columns
     ]
     return pa.RecordBatch.from_arrays(columns, schema=rows.schema)
+
+
+def with_relative_sources(rows: pa.RecordBatch, inputs: JobInputs) -> pa.RecordBatch:
+    """Return the rows with each `source_uri` relative to its input."""
+    uris = pc.dictionary_encode(rows["source_uri"])
+    relative = pa.array(map(inputs.relative, uris.dictionary.to_pylist()), pa.string()).take(uris.indices)
+    return rows.set_column(rows.schema.get_field_index("source_uri"), rows.field("source_uri"), relative)
 
 
 def count_secrets(texts: pa.ChunkedArray) -> int:

@@ -13,7 +13,7 @@ from typing import Any, get_args
 import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP
-from curation.clips.delivery import DISTINCT_FRAMES, SOURCE_BITS
+from curation.clips.delivery import DISPLAY_TRANSFORM, DISTINCT_FRAMES, SOURCE_BITS
 from curation.fetch.content_credentials import SOURCE_TYPE
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import Column, Words, all_fields, is_score, stored_words
@@ -111,6 +111,7 @@ CLIPS: pa.Schema = _table(
             pa.string(),
             "none, or what is converted to BT.709 SDR when the clip is read: hlg, pq (HDR), bt2020 or p3 (wide gamut)",
         ),
+        _field(DISPLAY_TRANSFORM, pa.bool_(), "players rotate, flip or stretch the stored clip; null before 0.12"),
         _field("has_audio", pa.bool_(), "the clip has audio"),
         _field("mode", pa.string(), "smart, keyframe or exact"),
         _field("shot", pa.int32(), "shot of the source, counted from 0"),

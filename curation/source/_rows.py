@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from curation.clips.clip import ClipFailure, EncodedClip, Mode
-from curation.clips.delivery import SOURCE_BITS
+from curation.clips.delivery import DISPLAY_TRANSFORM, SOURCE_BITS
+from curation.clips.mp4 import has_display_transform
 from curation.clips.plan import Plan
 from curation.clips.quantizer import bits_per_pixel
 from curation.errors import CannotDecode
@@ -159,6 +160,7 @@ def _clip_row(uri: str, info: VideoInfo, source: str, mode: Mode, clip: EncodedC
         "height": clip.height,
         "codec": clip.codec,
         "tone_mapping": (info.color or Color()).tone_mapping,
+        DISPLAY_TRANSFORM: has_display_transform(clip.data),
         "has_audio": clip.has_audio,
         "mode": mode,
         "shot": span.shot,

@@ -1,12 +1,13 @@
 """Train a robot's world model: from a frame and the action taken, it predicts the next frame.
 
-    PYTHONPATH=docs/examples python docs/examples/world_model.py DATASET/shards/default runs/world-model
+    VIDEOS=FOLDER PYTHONPATH=docs/examples python docs/examples/world_model.py DATASET/shards/default runs/world-model
 
-Beside each source video is a CSV file of the same name, with the columns time_s, dx and dy. Run the command again to
-resume, or start it with torchrun for several GPUs.
+FOLDER is the job's input. Beside each video there is a CSV file of the same name, with the columns time_s, dx and dy.
+Run the command again to resume, or start it with torchrun for several GPUs.
 """
 
 import functools
+import os
 import sys
 from pathlib import Path
 
@@ -22,7 +23,7 @@ MOVING_WEIGHT = 10.0  # how much more a pixel counts for each unit by which it c
 
 @functools.lru_cache(maxsize=4096)
 def action_log(video: str) -> np.ndarray:
-    return np.genfromtxt(Path(video).with_suffix(".csv"), delimiter=",", names=True)
+    return np.genfromtxt(Path(os.environ["VIDEOS"], video).with_suffix(".csv"), delimiter=",", names=True)
 
 
 def actions_of(sample: clipmill.TrainingSample) -> Tensor:

@@ -104,7 +104,7 @@ class Clips(catalog.Clips):
         Args:
             trainer: as for `clipmill export --for`.
             options: `model`, `caption`, `caption_template`, `piece_captions`, `trigger`, `even_motion`, `batch_size`,
-                `real_size` and `restore_deleted` as in that command; `lengths` in frames;
+                `real_size`, `restore_deleted` and `renew` as in that command; `lengths` in frames; `columns` as a list;
                 `size` or `exact_size` as (width, height).
 
         Raises:
@@ -131,7 +131,7 @@ class Clips(catalog.Clips):
         """Write WebDataset shards into the dataset's `shards/` folder. Returns their paths.
 
         Args:
-            options: as for `clipmill export`, such as `codec="h264", size=(832, 480), fps=16`.
+            options: as for `clipmill export`, such as `codec="h264", size=(832, 480), fps=16` or `columns=["flow_dx"]`.
         """
         name = self._decision()
         index = export(self.dataset, name, shard_bytes=shard_bytes, shard_clips=shard_clips, **options)

@@ -4,7 +4,7 @@ import click
 
 from pipelines.commands.trainer_folder import ONLY_FOR_TRAINERS
 
-_FOR_BOTH = {"name", "address", "size", "even_motion"}
+_FOR_BOTH = {"name", "address", "size", "even_motion", "columns", "renew"}
 
 
 def only_for_shards(command: click.Command) -> set[str]:

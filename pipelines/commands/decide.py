@@ -239,6 +239,12 @@ def _is_outdated(dataset: Dataset, name: str) -> bool:
         return outdated(scores, bounds_of(scores, decision), decision)
 
 
+def _column_names(_context: click.Context, _option: click.Parameter, text: str | None) -> list[str] | None:
+    if text is None:
+        return None
+    return [name.strip() for name in text.split(",") if name.strip() not in ("", "none")]
+
+
 @click.command("export", cls=ExportCommand)
 @click.argument("dataset")
 @click.option("--decision", "name", default="default", show_default=True, help="Export the clips that it keeps.")
@@ -269,6 +275,14 @@ def _is_outdated(dataset: Dataset, name: str) -> bool:
     type=click.Choice(QUALITIES),
     help="Of the clips that are encoded; source follows the source's.  [default: as in the shards, else source]",
 )
+@click.option(
+    "--columns",
+    metavar="A,B,...",
+    callback=_column_names,
+    help="Further columns for each sample's JSON or for columns.csv: names, patterns such as 'flow_*', or none.  "
+    "[default: as in the existing export]",
+)
+@click.option("--renew", is_flag=True, help="Give an existing export the keys, paths and clips of a new one.")
 @click.option("--versions", is_flag=True, help="Only list the versions of the shards, their sizes and who holds them.")
 @click.option("--keep", metavar="NAME", help="Only keep the existing shards as a version with this name.")
 @click.option("--release", metavar="NAME", help="Only end this hold, and delete the shards that nobody else holds.")
@@ -281,8 +295,8 @@ def export_command(
     quality: str | None = None, versions: bool = False, keep: str | None = None, release: str | None = None,
     **for_trainer: Any,
 ) -> None:  # fmt: skip
-    """Write the WebDataset shards of a decision to DATASET/shards/NAME. Clips are copied, unless they are HDR,
-    `crop: auto` repairs them, or --codec, --size or --fps asks for one format.
+    """Write the WebDataset shards of a decision to DATASET/shards/NAME. Clips are copied, unless they are rotated,
+    anamorphic or HDR, `crop: auto` repairs them, or --codec, --size or --fps asks for one format.
 
     Shards that are complete are not written again. Exit code 1 if some clips could not be exported; they are listed in
     shards/NAME/errors.parquet.
@@ -327,6 +341,8 @@ def export_command(
             even_motion=for_trainer.get("even_motion", False),
             header_crop=header_crop,
             quality=quality,
+            columns=for_trainer.get("columns"),
+            renew=for_trainer.get("renew", False),
             verify=verify,
             show=lambda done: bar.seen(done.clips),
         )

@@ -132,6 +132,8 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
         max_sizes=chosen.get("max_sizes"),
         real_size=chosen.get("real_size", False),
         restore_deleted=chosen.get("restore_deleted", False),
+        columns=chosen.get("columns"),
+        renew=chosen.get("renew", False),
     )
     folder = chosen["output"] or None
     if chosen["dry_run"] or folder is None:

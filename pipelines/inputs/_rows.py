@@ -106,7 +106,7 @@ class Rows:
     def described(self, source: Found, line: int, row: dict[str, Any]) -> Iterator[Found]:
         """The source with the row's entries; nothing for a row whose list of spans is empty."""
         clips, columns = self.clips(line, row), self._reading.columns
-        entries = [(each.span, columns.values(each.cells, each.caption, self._has_semicolons)) for each in clips]
+        entries = [(each.span, columns.listed_values(each.cells, each.caption, self._has_semicolons)) for each in clips]
         self._without_spans += not entries
         if entries:
             yield source.having(entries=entries if entries != [(None, {})] else None)

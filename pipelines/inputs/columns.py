@@ -52,6 +52,7 @@ class Columns:
         self._types: dict[str, str | None] = {}
         self._marks: dict[str, _Marks] = defaultdict(_Marks)
         self._with_large_integers: set[str] = set()
+        self._listed: set[str] = set()
         self._say = say
         self.commas: list[str] = []
         """After `types`: the columns in which 1,234 is a fraction and 1.234 is not."""
@@ -74,6 +75,16 @@ class Columns:
                     if kind in ("integer", "number") and self._types[name] == "text":
                         self._say(f"the column {name} is text, because {str(value)[:40]!r} is not a number")
         return found
+
+    def listed_values(self, record: Mapping[str, Any], caption: Any, has_semicolons: bool) -> dict[str, Any]:
+        """`values` of a row in a list that the user has given."""
+        found = self.values(record, caption, has_semicolons)
+        self._listed.update(found)
+        return found
+
+    def named(self) -> list[str]:
+        """The columns that the user knows of: those of their lists, or all if they have chosen which to keep."""
+        return sorted(self._listed if self._keep is None else self._types)
 
     def types(self) -> dict[str, str]:
         """Type by name, of the columns that have a value."""

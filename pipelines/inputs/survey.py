@@ -14,6 +14,7 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
+from curation.dataset.job_inputs import JobInputs
 from curation.fetch.pace import Pace
 from curation.fetch.store_urls import ALIAS_PATTERN, BUCKET_PATTERN, spellings, unsigned
 from curation.url_secrets import MAY_HAVE_SECRETS
@@ -180,6 +181,7 @@ class Named:
     Attributes:
         remarks: what a person should know of the inputs, a sentence each.
         pace: knows which web servers asked for a pause while the inputs were read.
+        job_inputs: what the dataset notes of them.
         seen, hashes_secrets: of a partition, the inputs of all partitions, and how they were divided.
     """
 
@@ -188,6 +190,7 @@ class Named:
         self.con = connect(memory_limit=MEMORY)
         self.con.execute("CREATE TABLE listed (uri BLOB, size BIGINT, version BIGINT, place BIGINT)")
         self.pace, self.seen, self.hashes_secrets = Pace(), Seen(), False
+        self.job_inputs = JobInputs()
         self._number, self.parts = 0, Parts(self.con)
 
     def __len__(self) -> int:

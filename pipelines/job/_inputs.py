@@ -5,6 +5,9 @@ from collections.abc import Callable, Iterator
 import pyarrow as pa
 
 from curation.dataset.entries import CAPTION, types_of
+from curation.dataset.extra_columns import merged_schema
+from curation.dataset.job_inputs import JobInputs, input_folders, is_absolute
+from curation.fetch.location import is_glob
 from curation.fetch.opt_out import SKIP
 from curation.fetch.store_urls import distinct
 from curation.lists.layout import plain_name
@@ -12,10 +15,14 @@ from curation.plural import plural
 from curation.scorers.captions.fields import is_field
 from curation.scoring.plan import columns_of
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.inputs import read_job_inputs, write_job_inputs
 from pipelines.catalog.migrations.inputs import UNCOMPARED
 from pipelines.errors import Refused
+from pipelines.export.columns import named_columns
+from pipelines.export.shards.keys import nameable
 from pipelines.inputs.changed_files import changed_files
 from pipelines.inputs.columns import widest
+from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.found import Reading
 from pipelines.inputs.moved_files import moved_files
 from pipelines.inputs.partition import hashes_secrets
@@ -63,6 +70,8 @@ def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
     named.remarks, named.parts.types = remarks, reading.columns.types()
     named.pace, named.parts.commas = reading.pace, reading.columns.commas
     named.parts.place = {SKIP: True} if spec.input.opt_out == "skip" else {}
+    folders = (uri for uri in spec.input.uris if not has_films_name(uri) or is_glob(uri))
+    named.job_inputs = JobInputs(input_folders(map(absolute, folders)), tuple(reading.columns.named()))
     named.seen, named.hashes_secrets = reading.owner.seen, reading.owner.hashes_secrets
     if named and (unseen := reading.columns.unseen()):
         if spec.input.partition is None:
@@ -75,7 +84,7 @@ def with_inputs(spec: Spec, named: Named, dataset: Dataset) -> Spec:
     """The spec with the columns of its inputs, checked against its rules.
 
     Raises:
-        Refused: a rule names a column that no input has.
+        Refused: a rule or `shards.columns` names a column that no input has.
     """
     parts = named.parts
     stored = types_of(dataset.clip_schema())
@@ -85,6 +94,8 @@ def with_inputs(spec: Spec, named: Named, dataset: Dataset) -> Spec:
         spec = _for_partition(spec, is_empty=not named and not dataset.committed_ids())
     try:
         spec.check_rules()
+        if spec.shards.columns and spec.input.partition is None:
+            named_columns(spec.shards.columns, nameable(merged_schema([dataset.clip_schema(), spec.extra_schema()])))
     except ValueError as error:
         raise Refused(str(error)) from None
     return spec
@@ -116,6 +127,9 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
             progress.stage = f"comparing files with those of the dataset ({done}/{files})"
             show(progress)
 
+    earlier = read_job_inputs(dataset.storage)
+    known_folders = tuple(filter(is_absolute, earlier.folders))  # a relative one is a guess, which this job replaces
+    write_job_inputs(dataset.storage, JobInputs(known_folders, earlier.columns) | named.job_inputs)
     work = survey(named, dataset, spec.input.retry_failed)
     if moved := moved_files(work, dataset, spec.input.fps, compared):
         rename_sources(dataset, moved)

@@ -101,6 +101,7 @@ def write_shards(job: Job) -> None:
         layout=shards.layout,
         header_crop=None if shards.header_crop == "auto" else shards.header_crop == "on",
         quality=quality,
+        columns=shards.columns,
         wait=True,
     )
     job.progress.warnings += made.get("warnings", [])

@@ -3,6 +3,7 @@
 import base64
 import html
 from collections.abc import Iterator, Mapping
+from functools import cached_property
 from typing import Any
 
 import numpy as np
@@ -13,15 +14,14 @@ from curation.fetch.member import file_name
 from curation.scorers.captions.kinds import clip_caption
 from curation.scorers.transcript.writing import clip_transcript
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.rows.corrected_times import delivered_columns
+from pipelines.catalog.queries.clip_columns import delivered_values
 from pipelines.catalog.tables.media import clip_media
 
 
 class Clip(Mapping[str, Any]):
     """A clip: its columns (`clip["height"]` or `clip.height`), its MP4 file and its frames. It plays in a notebook.
 
-    File and frames are the delivered ones: tone-mapped, and repaired in a selection with `crop: auto`. The columns
-    describe the stored clip, with the times of a manual correction.
+    All three describe the delivered clip: upright, tone-mapped, and repaired in a selection with `crop: auto`.
     """
 
     def __init__(
@@ -30,18 +30,27 @@ class Clip(Mapping[str, Any]):
         self._dataset, self._row, self._crop_limit, self._masks = dataset, row, crop_limit, masks
 
     def __getitem__(self, column: str) -> Any:
-        return self._row[column.replace(".", "_")]
+        return self._delivered[column.replace(".", "_")]
 
     def __getattr__(self, column: str) -> Any:
         if column.startswith("_") or column not in self._row:
             raise AttributeError(f"a clip has no column {column!r}; list(clip) names them all")
-        return self._row[column]
+        return self._delivered[column]
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._row)
 
     def __len__(self) -> int:
         return len(self._row)
+
+    @cached_property
+    def _delivered(self) -> dict[str, Any]:
+        return self._row | delivered_values(self._row, self.delivery)
+
+    @property
+    def stored(self) -> Mapping[str, Any]:
+        """The columns before any crop or trim of `crop: auto`, with the times of a manual correction."""
+        return self._row
 
     @property
     def caption(self) -> str | None:
@@ -51,7 +60,7 @@ class Clip(Mapping[str, Any]):
     @property
     def transcript(self) -> str | None:
         """What is said in the delivered clip, with any edit; `clip["transcript"]` is the model's text."""
-        return clip_transcript(self._row | delivered_columns(self._row, self.delivery))
+        return clip_transcript(self._delivered)
 
     @property
     def delivery(self) -> Delivery:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import operator
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, overload
 
@@ -196,22 +197,24 @@ class Clips:
                 raise KeyError(f"no clip of this selection has the id {key!r}; {advice}")
             return self._clips(snapshot, found, _crop_limit(snapshot, selected), selected.rules)[0]
 
-    def parts(self, columns: Sequence[str] | None = None) -> Iterator[pa.Table]:
+    def parts(self, columns: Sequence[str] | None = None, *, stored: bool = False) -> Iterator[pa.Table]:
         """The rows of `to_arrow`, one table after the other, for selections that do not fit in memory."""
         with self.current() as (snapshot, selected):
-            wanted = clip_columns.checked(snapshot, columns)
-        batches = selected.clips_in(snapshot).batches(_TABLE_ROWS)
-        return (clip_columns.table(snapshot, places, wanted) for places in batches)
+            read = _reader(snapshot, selected, columns, stored)
+        return map(read, selected.clips_in(snapshot).batches(_TABLE_ROWS))
 
-    def to_arrow(self, columns: Sequence[str] | None = None) -> pa.Table:
-        """One row per clip, with these columns; by default all but the embeddings and fingerprints."""
+    def to_arrow(self, columns: Sequence[str] | None = None, *, stored: bool = False) -> pa.Table:
+        """One row per clip, with these columns; by default all but the embeddings and fingerprints.
+
+        Size, times, frames, rate and codec are those of the delivered clip, or else of the `stored` one.
+        """
         with self.current() as (snapshot, selected):
-            wanted = clip_columns.checked(snapshot, columns)
-        return clip_columns.table(snapshot, selected.places, wanted)
+            read = _reader(snapshot, selected, columns, stored)
+        return read(selected.places)
 
-    def to_pandas(self, columns: Sequence[str] | None = None) -> pd.DataFrame:
+    def to_pandas(self, columns: Sequence[str] | None = None, *, stored: bool = False) -> pd.DataFrame:
         """`to_arrow` as a pandas DataFrame. Integers that floats would round get the type `Int64` beside nulls."""
-        table = self.to_arrow(columns)
+        table = self.to_arrow(columns, stored=stored)
         frame = table.to_pandas()
         for name, values in zip(table.column_names, table.columns, strict=True):
             if values.type == pa.int64() and values.null_count and (frame[name].abs() >= EXACT_FLOATS).any():
@@ -478,6 +481,16 @@ def editing_crop_limit(clips: Clips) -> float | None:
     if clips.crop_limit is None and clips.record is None and "default" in clips.decisions:
         return limit_of(read_decision(clips.dataset, "default"))
     return clips.crop_limit
+
+
+def _reader(
+    snapshot: Snapshot, selected: Selected, columns: Sequence[str] | None, stored: bool
+) -> Callable[[np.ndarray], pa.Table]:
+    """Return what gives these columns of the clips at some places. Raises KeyError."""
+    wanted = clip_columns.checked(snapshot, columns)
+    if stored:
+        return partial(clip_columns.table, snapshot, wanted=wanted)
+    return partial(clip_columns.delivered_table, snapshot, wanted=wanted, limit=_crop_limit(snapshot, selected))
 
 
 def _ids(snapshot: Snapshot, places: np.ndarray) -> pa.ChunkedArray:

@@ -298,6 +298,8 @@ class Shards(_Section):
     header_crop: Annotated[Literal["auto", "on", "off"], Off, BeforeValidator(_word_on)] = "auto"
     """Crop H.264 and HEVC clips in their headers instead of encoding them again. The cropped pixels stay in the files,
     and GPU decoders may show them. `auto`: as in the existing shards, else off."""
+    columns: list[str] | None = None
+    """Further columns for each sample's JSON, by name or pattern. null: as in the existing shards."""
 
 
 class Workers(_Section):

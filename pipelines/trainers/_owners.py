@@ -1,6 +1,11 @@
-"""Which files of an export's folder came from a dataset. Several datasets can export into one folder."""
+"""Which files of an export's folder came from a dataset. Several datasets can export into one folder.
 
+The folder is passed on, so its record has hashes in place of paths. A dataset notes the places that its own stand for.
+"""
+
+import hashlib
 import json
+import os
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -17,6 +22,7 @@ from pipelines.trainers._destination import Destination
 
 Files = Mapping[str, Mapping[str, str]]
 """As `Record.files`."""
+_PLACES = "exports/.places"
 
 
 def clip_id_of(name: str) -> str:
@@ -28,12 +34,15 @@ class Owner:
     """A dataset that exports into a folder."""
 
     def __init__(self, dataset: Dataset) -> None:
-        self._dataset, self._id, self._place = dataset, dataset_id(dataset), dataset.storage.url()
+        place = dataset.storage.url()
+        self._dataset, self._id, self._place = dataset, _hashed(dataset_id(dataset)), _hashed(place)
         self._removed = removed_clips(dataset)
+        with suppress(OSError):  # a read-only dataset can be exported
+            dataset.storage.write(f"{_PLACES}/{self._place}", os.fsencode(place))
 
     def stamp(self, source_uri: str) -> dict[str, str]:
         """Return what the folder's record says about the origin of a file from this video."""
-        return {"dataset": self._id, "place": self._place, "source": source_uri}
+        return {"dataset": self._id, "place": self._place, "source": _hashed(source_uri)}
 
     def own(self, files: Files, source_uris: Collection[str]) -> set[str]:
         """Return the names of its files, and of any others that show a video which it has removed.
@@ -58,22 +67,23 @@ class Owner:
 
     def _is_copy(self, place: str, exporters: Collection[tuple[str, str]]) -> bool:
         """Whether the dataset that has exported from there with this one's id is another. Else this one has moved."""
-        if place in ("", self._place):
+        if _hashed(place) in ("", self._place):
             return False
         try:
-            there = Dataset(place)
+            there = Dataset(place if "/" in place else os.fsdecode(self._dataset.storage.read(f"{_PLACES}/{place}")))
             if there.storage.exists(ID_FILE) and dataset_id(there) == self._id:
                 return canonical_uri(there.storage) != canonical_uri(self._dataset.storage)
         except (OSError, ValueError, ImportError):
             pass
-        return (self._id, self._place) in exporters  # an export takes over all its files at once
+        # An export takes over all its files at once.
+        return any((key, _hashed(its_place)) == (self._id, self._place) for key, its_place in exporters)
 
     def _is_this(self, key: str, files: Files, source_uris: Collection[str]) -> bool:
-        if key in (self._id, self._place):  # earlier releases recorded the place
+        if _hashed(key) in (self._id, self._place):  # earlier releases recorded the place
             return True
         if any("place" in file for file in files.values()):  # it may have been deleted and curated again
-            here = (without_secrets(file["source"]) for file in files.values() if file.get("place") == self._place)
-            return not set(here).isdisjoint(map(without_secrets, source_uris))
+            here = {_hashed(file["source"]) for file in files.values() if _hashed(file.get("place", "")) == self._place}
+            return not here.isdisjoint(map(_hashed, source_uris))
         return _is_gone(key) and self._has_any(set(map(clip_id_of, files)))
 
     def _has_any(self, clip_ids: set[str]) -> bool:
@@ -82,6 +92,11 @@ class Owner:
             or videos_of(Edits(self._dataset).refresh(), clip_ids)
             or former_ids_among(self._dataset, clip_ids)
         )
+
+
+def _hashed(text: str) -> str:
+    """Return a hash of a path or a URL. An id or a hash stays as it is."""
+    return hashlib.sha256(os.fsencode(without_secrets(text))).hexdigest()[:16] if "/" in text else text
 
 
 def _is_gone(place: str) -> bool:

@@ -27,7 +27,7 @@ class Kept(NamedTuple):
         clips, dataset, name = self.clips, self.clips.dataset, self.record["name"]
         stale = stale_warnings(clips.parts, dataset.clip_schema(), clips.crop_limit, str(dataset), name)
         edited = open_catalog(dataset).edits.refresh().captions()["clip_id"]
-        flawed = sum(count_unrepaired(part, edited) for part in clips.parts(["clip_id", *CHECKED_COLUMNS]))
+        flawed = sum(count_unrepaired(part, edited) for part in clips.parts(["clip_id", *CHECKED_COLUMNS], stored=True))
         return stale + unrepaired_warning(flawed, str(dataset), name)
 
 

@@ -185,6 +185,10 @@ class ExportPlan:
     """By role, the models that write `Planned.anew`."""
     deleted: dict[str, Planned] = field(default_factory=dict)
     """The files that are left out because a person has deleted them from the folder, each with its clip."""
+    columns: Sequence[str] = ()
+    """Of `columns.csv`."""
+    renews: bool = False
+    """Videos that the folder has already are written again."""
     split: str = ""
     made_from: dict[str, str] = field(default_factory=dict)
     """The state of the dataset and the choices that gave this plan: see `curation.dataset.made_from`."""
@@ -315,7 +319,7 @@ def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, 
         )
     rows = []
     for side, clips in (exported.splits() or {"train": exported.clips}).items():
-        for row in clips.to_arrow(list(dict.fromkeys([*_COLUMNS, *columns]))).to_pylist():
+        for row in clips.to_arrow(list(dict.fromkeys([*_COLUMNS, *columns])), stored=True).to_pylist():
             delivery = plan_delivery(row, limit, masks=masks_overlays(exported.record))
             rows.append(row | delivered_columns(row, delivery) | {"_delivery": delivery, "_split": side})
     if not any(row["_split"] == split for row in rows):

@@ -4,7 +4,7 @@ import math
 import re
 import shlex
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -19,6 +19,7 @@ from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.split import TRAIN
 from pipelines.trainers._destination import Destination
 from pipelines.trainers._folder_edits import LEAVING, leave_out_deleted
+from pipelines.trainers._input_columns import chosen_columns
 from pipelines.trainers._notes import notes
 from pipelines.trainers._owners import clip_id_of, removed_clips
 from pipelines.trainers._piece_captions import roles_for
@@ -70,6 +71,10 @@ class Order:
     """Write the videos again that a person has deleted from the folder."""
     real_size: bool = False
     """Take each clip for as small as its `real_scale` says. A folder keeps this until another size is asked for."""
+    columns: Sequence[str] | None = None
+    """Further ones for `columns.csv`, by name or pattern; None keeps those that it has."""
+    renew: bool = False
+    """Write all videos again, and keep no column that `columns` does not name."""
 
 
 def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) -> ExportPlan:
@@ -115,6 +120,8 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
     found.split = order.split
     if folder:
         _check_same_split(found, record, folder)
+    found.renews = order.renew
+    found.columns = chosen_columns(dataset, Destination(folder) if folder and not order.renew else None, order.columns)
     if folder and not order.restore_deleted:
         leave_out_deleted(Destination(folder), record.files, found)
     if template and "caption" in template.fields and order.piece_captions is not False:

@@ -23,12 +23,14 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
+from curation.dataset.job_inputs import JobInputs
 from curation.errors import CannotDecode
 from curation.fetch.content_credentials import SOURCE_TYPE, with_declarations
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.stored_records import NewerFormat, parse_record
 from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.migrations.trainer_folders import FIXED, migrated_folder
 from pipelines.catalog.tables.media import stored_media
 from pipelines.catalog.words.spreadsheet import cells
@@ -65,7 +67,7 @@ class Record:
     trainer: str
     model: str | None
     files: dict[str, dict[str, str]] = field(default_factory=dict)
-    """By the name of a clip without its suffix: its dataset's id and its video, a mark of the caption as written,
+    """By the name of a clip without its suffix: its origin (`Owner.stamp`), a mark of the caption as written,
     and any caption of the piece itself with the models that wrote it."""
     own: dict[str, str] = field(default_factory=dict)
     """Marks of the trainer's own files as written."""
@@ -184,7 +186,7 @@ def _write(
     wanted = {name: clip for clip in plan.clips for name in clip.names}
     planned = wanted | plan.deleted
     leaving = owner.own(before, {clip.row["source_uri"] for clip in planned.values()}) - planned.keys()
-    here = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
+    here = set() if plan.renews else wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     # The files to delete are stamped too: after an interruption, nothing else may say whose they are.
     for name in leaving:
         record.files[name] = before[name] | owner.stamp(before[name].get("source", "")) | {LEAVING: "yes"}
@@ -244,8 +246,9 @@ def _write(
     done.captions_unused = [f"{name}.txt" for name in out.captions(sorted({*leaving, *unused} - record.files.keys()))]
     done.of_others = len(record.files.keys() - planned.keys())
     _configure(out, record, trainer, plan, done)
+    _write_left_out(out, done.left_out, read_job_inputs(dataset.storage))
     listed = record.files.keys() - plan.deleted.keys()
-    write_input_columns(out, dataset, {name: wanted[name].row["clip_id"] for name in present}, listed)
+    write_input_columns(out, dataset, plan.columns, {name: wanted[name].row["clip_id"] for name in present}, listed)
     record.made_from = plan.made_from
     _save(out, record)
     return done
@@ -336,7 +339,7 @@ def _delete_cached(out: Destination, names: set[str]) -> None:
 
 
 def _configure(out: Destination, record: Record, trainer: Trainer, plan: ExportPlan, done: Written) -> None:
-    """Write the trainer's own files, and the list of what is left out."""
+    """Write the trainer's own files."""
     buckets = [bucket for bucket in record.buckets if out.clips([bucket.name])]
     files = trainer.configure(out.path if out.storage.is_local else out, buckets, plan.model)
     for name in sorted(record.own.keys() - files.keys()):  # a trainer would still read an outdated list
@@ -353,7 +356,14 @@ def _configure(out: Destination, record: Record, trainer: Trainer, plan: ExportP
             done.set_aside.append(f"{name}.before")
         out.put(name, text)
         record.own[name] = mark(text)
-    columns = [cells(pa.array(public(list(column)))).to_pylist() for column in zip(*done.left_out, strict=True)]
+
+
+def _write_left_out(out: Destination, left_out: list[LeftOut], inputs: JobInputs) -> None:
+    rows = (
+        each._replace(source_uri=inputs.relative(each.source_uri), reason=inputs.without_folders(each.reason))
+        for each in left_out
+    )
+    columns = [cells(pa.array(public(list(column)))).to_pylist() for column in zip(*rows, strict=True)]
     written = io.StringIO()
     csv.writer(written, lineterminator="\n").writerows([LeftOut._fields, *zip(*columns, strict=True)])
     out.put("left-out.csv", written.getvalue())

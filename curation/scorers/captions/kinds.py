@@ -11,7 +11,11 @@ spatial one came out better (appendix E.2.2)."""
 EDITED = "caption_edited"
 """A manual edit, which replaces all of them. It is not stored in `clips/`: readers add it to the rows."""
 
+CAPTION_ORDER = (EDITED, *(f"caption_{kind}" for kind in CAPTIONS))
+CAPTION = "caption"
+"""The key of `clip_caption` in a sample's JSON and in a selection's rows."""
+
 
 def clip_caption(row: Mapping[str, Any]) -> str | None:
     """The caption that goes with a clip, from its row."""
-    return next(filter(None, map(row.get, (EDITED, *(f"caption_{kind}" for kind in CAPTIONS)))), None)
+    return next(filter(None, map(row.get, CAPTION_ORDER)), None)

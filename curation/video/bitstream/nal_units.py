@@ -4,6 +4,7 @@ References are to ITU-T H.264 and H.265 (NAL unit types: table 7-1 of each) and 
 What is too damaged to be read raises ValueError.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 
 H264_IDR, H264_SEI, H264_SPS, H264_PPS, H264_AUD = 5, 6, 7, 8, 9
@@ -21,12 +22,21 @@ PARAMETER_SETS = {"h264": (H264_SPS, H264_PPS), "hevc": (HEVC_VPS, HEVC_SPS, HEV
 _SEI = {"h264": (H264_SEI,), "hevc": (HEVC_SEI_PREFIX, HEVC_SEI_SUFFIX)}
 _AUD = {"h264": H264_AUD, "hevc": HEVC_AUD}
 _HDR10 = (137, 144)  # payload types of supplemental information: mastering display, content light level
+_FILLER, _USER_DATA = 3, (4, 5)  # also payload types; user data is registered (ITU-T T.35) or unregistered
+_STANDARD = (*range(57), *range(128, 169))  # cameras also put their data into payload types that are reserved
+_LONGEST_FILLER = 256  # with its type and its size, which then take a byte each
+_ENCODERS_OWN = (b"x264 - core ", b"x265 (build ")  # decoders work around the faults of the version that this names
+_UUID_BYTES = 16
 _START_CODE = b"\x00\x00\x00\x01"
 _H264_HIGH_444_PREDICTIVE = 244  # profile_idc
 
 
 def nal_type(codec: str, nal: bytes) -> int:
     return nal[0] & 0x1F if codec == "h264" else nal[0] >> 1 & 0x3F
+
+
+def is_sei(codec: str, nal: bytes) -> bool:
+    return nal_type(codec, nal) in _SEI[codec]
 
 
 def length_size(codec: str, extradata: bytes | None) -> int | None:
@@ -70,10 +80,15 @@ def join(nals: Iterable[bytes], size: int | None) -> bytes:
 
 def parameter_sets(codec: str, extradata: bytes | None) -> list[bytes]:
     """The parameter sets of avcC, hvcC or Annex B extradata."""
+    return [nal for nal in header_units(codec, extradata) if nal_type(codec, nal) in PARAMETER_SETS[codec]]
+
+
+def header_units(codec: str, extradata: bytes | None) -> list[bytes]:
+    """All NAL units of avcC, hvcC or Annex B extradata."""
     if not extradata:
         return []
     if extradata[0] != 1:
-        return [nal for nal in split(extradata, None) if nal_type(codec, nal) in PARAMETER_SETS[codec]]
+        return split(extradata, None)
     if codec == "h264":
         sets, at = _sized(extradata, 6, _part(extradata, 5)[0] & 0x1F)
         return sets + _sized(extradata, at + 1, _part(extradata, at)[0])[0]
@@ -82,7 +97,7 @@ def parameter_sets(codec: str, extradata: bytes | None) -> list[bytes]:
         count = int.from_bytes(_part(extradata, at + 1, 2), "big")
         found, at = _sized(extradata, at + 3, count)
         sets += found
-    return [nal for nal in sets if nal_type(codec, nal) in PARAMETER_SETS[codec]]
+    return sets
 
 
 def _sized(data: bytes, at: int, count: int) -> tuple[list[bytes], int]:
@@ -155,24 +170,49 @@ def undecorated(codec: str, nals: Iterable[bytes]) -> list[bytes]:
 
     Of supplemental information that of HDR10 stays; encoders give each message its own unit.
     """
-    header = 1 if codec == "h264" else 2
+    header = _header_size(codec)
     kept = (nal for nal in nals if nal_type(codec, nal) != _AUD[codec])
-    return [nal for nal in kept if nal_type(codec, nal) not in _SEI[codec] or nal[header] in _HDR10]
+    return [nal for nal in kept if not is_sei(codec, nal) or nal[header] in _HDR10]
 
 
 def sei_messages(codec: str, nals: Iterable[bytes]) -> dict[int, bytes]:
     """The payloads of an access unit's supplemental information, by type (H.264, 7.3.2.3.1)."""
-    messages = {}
-    for nal in nals:
-        if nal_type(codec, nal) != _SEI[codec][0]:
-            continue
-        data, at = unescaped(nal), 1 if codec == "h264" else 2
-        while at + 2 < len(data):
-            kind, at = _sei_number(data, at)
-            size, at = _sei_number(data, at)
-            messages[kind] = data[at : at + size]
-            at += size
-    return messages
+    prefixes = (nal for nal in nals if nal_type(codec, nal) == _SEI[codec][0])
+    return {kind: payload for nal in prefixes for kind, payload, _ in _sei_parts(codec, nal)}
+
+
+def without_user_data(codec: str, sei: bytes) -> bytes:
+    """A unit of supplemental information of the same length, with filler in place of all but the encoder's data."""
+    messages = list(_sei_parts(codec, sei))
+    kept = [whole for kind, payload, whole in messages if _is_for_decoders(kind, payload)]
+    if len(kept) == len(messages):
+        return sei
+    # The filler's first byte decides whether the last message that is kept needs an escape.
+    unit = sei[: _header_size(codec)] + _escaped(b"".join(kept) + bytes([_FILLER]))[:-1]
+    while (spare := len(sei) - len(unit) - 1) >= 2:
+        size = spare if spare <= _LONGEST_FILLER else min(_LONGEST_FILLER, spare - 2)
+        unit += bytes([_FILLER, size - 2]).ljust(size, b"\xff")
+    return (unit + b"\x80").ljust(len(sei), b"\0")[: len(sei)]
+
+
+def _is_for_decoders(kind: int, payload: bytes) -> bool:
+    if kind in _USER_DATA:
+        return payload.startswith(_ENCODERS_OWN, _UUID_BYTES)
+    return kind in _STANDARD
+
+
+def _header_size(codec: str) -> int:
+    return 1 if codec == "h264" else 2
+
+
+def _sei_parts(codec: str, sei: bytes) -> Iterator[tuple[int, bytes, bytes]]:
+    """The type, the payload and all bytes of each message in a unit."""
+    data, start = unescaped(sei).rstrip(b"\0"), _header_size(codec)
+    while start + 2 < len(data):
+        kind, at = _sei_number(data, start)
+        size, at = _sei_number(data, at)
+        yield kind, data[at : at + size], data[start : at + size]
+        start = at + size
 
 
 def _sei_number(data: bytes, at: int) -> tuple[int, int]:
@@ -200,6 +240,10 @@ def cra_as_bla(nals: Iterable[bytes]) -> list[bytes]:
 
 def unescaped(payload: bytes) -> bytes:
     return payload.replace(b"\x00\x00\x03", b"\x00\x00")
+
+
+def _escaped(payload: bytes) -> bytes:
+    return re.sub(rb"\x00\x00(?=[\x00-\x03])", b"\x00\x00\x03", payload)
 
 
 class Bits:

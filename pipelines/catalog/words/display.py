@@ -29,7 +29,7 @@ def shown_as_delivered(row: Mapping[str, Any], crop_limit: float | None, masks: 
     """For the templates: `_repair` in words, `_media`, the end of the URLs of the clip's thumbnail and video, and
     `_mask`, what to draw on them."""
     delivery = plan_delivery(row, crop_limit, masks=masks)
-    media = "" if delivery.is_stored else f"&delivery={delivery.key}"
+    media = "" if delivery.plays_as_stored else f"&delivery={delivery.key}"
     if media and crop_limit is not None:
         media += f"&crop_limit={crop_limit!r}"
     return {

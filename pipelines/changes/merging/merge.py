@@ -10,8 +10,9 @@ import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import partial, reduce
 from itertools import product
+from operator import or_
 
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.entries import CAPTION
@@ -25,6 +26,7 @@ from curation.storage.storage import DESKTOP_FILES, TEMPORARY_PREFIX, Storage
 from curation.weights.registry import have_one_scale
 from curation.weights.retired import mixed_version
 from pipelines.catalog.dataset import Dataset, DatasetError
+from pipelines.catalog.inputs import read_job_inputs, write_job_inputs
 from pipelines.catalog.queries.stamps import table_files
 from pipelines.catalog.tables.change import Change
 from pipelines.catalog.tables.commit import finish_compaction, replace_tables
@@ -275,7 +277,9 @@ def _write_tables(
     both = {part.key: part for part in (*run.before.parts, *(member.part for member in members))}
     # Until the tables are replaced, the old rows and the new ones must find their media.
     write_parts(storage, Parts(tuple(both.values()), copied, run.before.left_out or run.left_out))
+    inputs = reduce(or_, (read_job_inputs(each.dataset.storage) for each in members), read_job_inputs(storage))
     storage.write("job.yaml", spec.as_yaml().encode())
+    write_job_inputs(storage, inputs)
     before_commit()
     storage.remove(_additions.NAME)
     replace_tables(dataset, staged.names, staged.digests, source_files)

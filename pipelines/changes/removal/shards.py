@@ -201,7 +201,6 @@ def _restore_summary(storage: Storage, folder: str, errors: int) -> None:
             now = json.loads(index.schema.metadata[b"clipmill_shard"])
             shards.append({each: now.get(each, value) for each, value in shard.items() if each != "id"})
     summary |= totals(shards) | {"errors": errors}
-    with suppress(KeyError):  # the indexes of an early release, which had none
-        write_summary(storage, folder, shards)
+    write_summary(storage, folder, shards)
     storage.write(name, (json.dumps(summary, indent=1) + "\n").encode())
     storage.remove(name + _ASIDE)

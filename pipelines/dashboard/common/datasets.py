@@ -10,13 +10,14 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self, TypeVar
 
-from curation.dataset.public_rows import public_rows
+from curation.dataset.public_rows import public_rows, with_relative_sources
 from curation.dataset.schema import BY_HAND
 from curation.rules.choices import choices_of, with_changes
 from curation.rules.rules import Rule, Rules, parse_rules
 from curation.storage.store_cache import as_listed, forget_listings
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
+from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import ClipsChanged, PartedScores
 from pipelines.catalog.queries.snapshot import Snapshot
@@ -271,9 +272,10 @@ class OpenDataset:
 
     def write_decided(self, bounds: Sequence[Bound], extra: Sequence[str], writer: Any) -> None:
         """Give the decision's rows (`pipelines.catalog.verdicts.decide.decided`) to a writer, and close it."""
+        inputs = read_job_inputs(self.dataset.storage)
         try:
             for batch in decisions.decided(self.parts, bounds, extra=extra):
-                writer.write_batch(public_rows(batch))
+                writer.write_batch(with_relative_sources(public_rows(batch), inputs))
         finally:
             writer.close()
 

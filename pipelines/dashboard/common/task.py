@@ -84,10 +84,10 @@ class Export:
 
     def __init__(
         self, dataset: Dataset, name: str, *, on_progress: Callable[[int, int, str], None] | None = None,
-        codec: str | None = None, header_crop: bool | None = None,
+        **options: Any,
     ) -> None:  # fmt: skip
-        self.dataset, self.name, self._on_progress, self._codec = dataset, name, on_progress, codec
-        self._header_crop = header_crop
+        """`options`: as for `export`."""
+        self.dataset, self.name, self._on_progress, self._options = dataset, name, on_progress, options
         self._done: Exported | None = None
         self._step = ""
         self._stop = threading.Event()
@@ -122,8 +122,8 @@ class Export:
             limits = recorded_limits(self.dataset, self.name)
             with showing(self._note_step):
                 return export(
-                    self.dataset, self.name, shard_bytes=limits.bytes, shard_clips=limits.clips, codec=self._codec,
-                    header_crop=self._header_crop, show=self.note,
+                    self.dataset, self.name, shard_bytes=limits.bytes, shard_clips=limits.clips, show=self.note,
+                    **self._options,
                 )  # fmt: skip
         finally:
             lock.release()

@@ -12,6 +12,7 @@ from curation.dataset.versions import Versions
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision
 from pipelines.catalog.words.formatting import clip_count
+from pipelines.export.shards.keys import recorded_keys
 from pipelines.export.shards.named_versions import VersionUse, list_versions
 from pipelines.export.shards.update import why_shards_differ
 from pipelines.export.shards.video_format import has_header_crops
@@ -35,6 +36,7 @@ class ExportRow:
     why: str = ""
     versions: list[VersionUse] = field(default_factory=list)
     header_crop: bool = False
+    has_whole_paths: bool = False
 
     @property
     def is_complete(self) -> bool:
@@ -55,6 +57,7 @@ def export_rows(dataset: Dataset) -> list[ExportRow]:
         try:
             row.record = read_decision(dataset, name) if name in decided else None
             row.versions, row.header_crop = list_versions(versions), has_header_crops(dataset.storage, name)
+            row.has_whole_paths = recorded_keys(dataset.storage, name).has_whole_paths
             row.state, row.why = _state(dataset, versions, row.record)
         except (DatasetError, SchemaError, OSError, pa.ArrowException) as error:
             row.why = str(error)

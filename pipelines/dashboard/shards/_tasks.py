@@ -21,18 +21,9 @@ from pipelines.export.shards.named_versions import keep_version
 class WritingShards(Task):
     """The export that Decide's button also runs. With `holds_out`, the decision first gets a validation split."""
 
-    def __init__(
-        self,
-        data: OpenDataset,
-        name: str,
-        link: str,
-        *,
-        holds_out: bool,
-        codec: str | None,
-        header_crop: bool | None = None,
-    ) -> None:
+    def __init__(self, data: OpenDataset, name: str, link: str, *, holds_out: bool, **options: Any) -> None:
         self._data, self._link, self._holds_out = data, link, holds_out
-        self._export = Export(data.dataset, name, on_progress=self._note, codec=codec, header_crop=header_crop)
+        self._export = Export(data.dataset, name, on_progress=self._note, **options)
         super().__init__()
 
     def _work(self) -> dict[str, Any]:

@@ -44,6 +44,7 @@ class _Writing(_Export):
     hold_out: bool = False
     codec: Literal["h264"] | None = None
     header_crop: bool | None = None
+    renew: bool = False
 
 
 class _Hold(_Export):
@@ -150,8 +151,8 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
             if asked.export not in data.decisions():
                 raise HTTPException(404, f"there is no decision called {asked.export}")
         link = f"{base}/d/{quote(name)}"
-        choices: dict[str, Any] = {"holds_out": asked.hold_out, "codec": asked.codec, "header_crop": asked.header_crop}
-        return start(name, lambda: WritingShards(data, asked.export, link, **choices))
+        options = asked.model_dump(include={"codec", "header_crop", "renew"})
+        return start(name, lambda: WritingShards(data, asked.export, link, holds_out=asked.hold_out, **options))
 
     @router.post("/keep")
     def keep(request: Request, name: str, asked: _Hold) -> dict[str, Any]:

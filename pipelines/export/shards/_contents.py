@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 import duckdb
 
+from curation.dataset.job_inputs import JobInputs
 from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
+from curation.url_secrets import without_secrets
 from pipelines.catalog.scores.score_table import quote
 
 _TOTALS = "count(*), count(DISTINCT source_id), sum(round({} * 1e6)), min(source_id), max(source_id)"
@@ -87,6 +89,15 @@ def by_model(parts: Iterable[Contents], columns: Sequence[str]) -> dict[str, lis
     """The columns that each model computed, in the order of `columns`."""
     pairs = {(model, column) for each in parts for model, column in each.models}
     return {model: [name for name in columns if (model, name) in pairs] for model, _ in sorted(pairs)}
+
+
+def models_by_column(parts: Iterable[Contents], columns: Collection[str], inputs: JobInputs) -> dict[str, list[str]]:
+    """Return the models that computed each of these columns."""
+    pairs = {(column, model) for each in parts for model, column in each.models if column in columns}
+    found: dict[str, list[str]] = {}
+    for column, model in sorted(pairs):
+        found.setdefault(column, []).append(inputs.without_folders(without_secrets(model)))
+    return found
 
 
 def _added(rows: Sequence[Sequence[Any]]) -> Totals:

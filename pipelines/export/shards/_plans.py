@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count, groupby, islice
@@ -26,18 +26,22 @@ import pyarrow.parquet as pq
 from curation.clips.delivery import COLUMNS, OutputFormat
 from curation.dataset.schema import CLIPS
 from curation.dataset.shard_listing import Entry
+from curation.rules.columns import DERIVED
 from curation.rules.repairs import limit_of, masks_overlays
 from curation.storage.storage import TEMPORARY_PREFIX, Storage
 from curation.storage.store_cache import forget_listings
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name, decision_parts, read_decision, splits_of
+from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.rows.parts import clip_parts, is_large
+from pipelines.catalog.scores.score_columns import nullable
 from pipelines.catalog.statistics.flawed_captions import unrepaired_warning
 from pipelines.catalog.tables.tasks import over_parts, show_step
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.stale import stale_words
+from pipelines.export.columns import sidecar_columns
 from pipelines.export.kept import check_none_gone, secrets_warning
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._encoded import all_shards, encoding_key, find_encoded
@@ -51,7 +55,8 @@ from pipelines.export.shards._kept_files import (
     matched_by_name,
     surveyed,
 )
-from pipelines.export.shards._samples import POINTERS, RELATIVE, EncodedCopy, Sample, SampleFormat, delivered, samples
+from pipelines.export.shards._samples import RELATIVE, EncodedCopy, Sample, SampleFormat, delivered, samples
+from pipelines.export.shards.keys import POINTERS, Keys, chosen_keys, recorded_keys
 from pipelines.export.shards.layout import (
     GROUPS,
     ShardLimits,
@@ -142,7 +147,11 @@ def _in_order(rows: pa.Table, edited: Sequence[pa.Table], placed: pa.Table, form
     for start in range(0, len(order), _SORTED_AT_ONCE):
         is_next = np.zeros(len(order), bool)
         is_next[order[start : start + _SORTED_AT_ONCE]] = True
-        with connected(rows.filter(is_next).combine_chunks(), edited) as con:
+        some = rows.filter(is_next).combine_chunks()
+        for each in DERIVED:
+            if each.column in format.keys.named and each.column not in some.column_names:
+                some = some.append_column(each.column, nullable(each.numbers(some)))
+        with connected(some, edited) as con:
             con.register("placed", keys.filter(is_next))
             yield from samples(con, format)
 
@@ -170,7 +179,7 @@ class Spilled:
 
 GROUP_CLIPS = 100_000
 """Kept clips from which a group is complete. Its last shard is short, and a task holds all its rows."""
-_REVISION = 3  # of what is made of a row; what groups.json records of another one is not used
+_REVISION = 4  # of what is made of a row; what groups.json records of another one is not used
 
 
 def folder_of(name: str, split: str) -> str:
@@ -186,10 +195,11 @@ class Plans:
         parts: of the kept clips.
         splits: the plan of each split, or of "" for a decision without splits.
         survey: of all kept clips.
+        keys: of the samples' JSON.
     """
 
-    def __init__(self, dataset: Dataset, name: str) -> None:
-        """Raises DatasetError if there is no such dataset or decision, or if some of its clips are gone."""
+    def __init__(self, dataset: Dataset, name: str, columns: Iterable[str] | None = None, renew: bool = False) -> None:
+        """Raises DatasetError if there is no such dataset, decision or column, or if some of its clips are gone."""
         catalog = open_catalog(dataset)
         open_for_reading(dataset, settled=True)
         self._dataset, self.record = dataset, read_decision(dataset, check_name(name))
@@ -198,7 +208,8 @@ class Plans:
         edited = catalog.edits.refresh().captions(), catalog.edits.transcripts()
         with readable(dataset):
             files = clip_parts(dataset, catalog.edits)
-        self.schema = exported_schema(files[0].schema if files else dataset.clip_schema(), edited)
+        stored = files[0].schema if files else dataset.clip_schema()
+        self.schema = exported_schema(stored, edited)
         if is_large(dataset):
             self._plan(matched_by_name(files, decided, edited))
             if self._total("clips") < self.record["clips"]["kept"]:
@@ -210,18 +221,32 @@ class Plans:
             raise DatasetError(f"{dataset}: decision {name!r} was saved again while it was opened; export again")
         check_none_gone(dataset, self.record, self._total("clips"))
         self.survey = Survey.sum(plan.survey for plan in self.splits.values())
+        self.inputs, before = read_job_inputs(dataset.storage), recorded_keys(dataset.storage, name)
+        before = Keys(named=before.named) if renew else before
+        private = sidecar_columns(stored, self.inputs)
+        self.keys = chosen_keys(before, self.schema, set(self.survey.filled), private, columns)
         scores = sum((Counter(each["stale_scores"]) for each in self._facts()), Counter[str]())
         self.warnings = stale_words(self._total("stale_clips"), scores, str(dataset), name)
         self.warnings += unrepaired_warning(self._total("flawed_captions"), str(dataset), name)
         self.warnings += secrets_warning(self._total("secret_urls"))
+        self.warnings += self.keys.warnings(str(dataset), name)
 
     def sample_format(self, split: str, video: OutputFormat, append: bool) -> SampleFormat:
         """Return the format of a split's samples."""
         # Appended samples leave these columns null, so a dataset's first duplicate must not change their format.
-        texts = tuple(column for column in self.survey.texts if not (append and column in RELATIVE))
-        decision, is_any_cropped = self.record, self.splits[split].survey.is_any_cropped
-        masks = masks_overlays(decision)
-        return SampleFormat(decision["name"], limit_of(decision), video, texts, is_any_cropped, append, masks=masks)
+        with_values = self.keys.all.intersection(self.survey.filled).difference(RELATIVE if append else ())
+        texts = (each.name for each in self.schema if each.name in with_values and each.type == pa.string())
+        return SampleFormat(
+            self.record["name"],
+            limit_of(self.record),
+            video,
+            tuple(texts),
+            self.splits[split].survey.is_any_cropped,
+            append,
+            self.keys,
+            self.inputs,
+            masks_overlays(self.record),
+        )
 
     def _plan(self, parts: Sequence[KeptPart]) -> None:
         by_name, limit = {part.name: part for part in parts}, limit_of(self.record)

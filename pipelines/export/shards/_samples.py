@@ -9,43 +9,22 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 import duckdb
-import pyarrow as pa
 
-from curation.clips.correction import CORRECTION, MANUAL_CROP
-from curation.clips.delivery import (
-    AS_STORED,
-    CROP_SUBJECT,
-    ENCODING_COLUMNS,
-    SOURCE_BITS,
-    Delivery,
-    OutputFormat,
-    plan_delivery,
-)
-from curation.clips.mask import MASK, MaskBox, mask_data
+from curation.clips.delivery import AS_STORED, SOURCE_BITS, Delivery, OutputFormat, plan_delivery
+from curation.clips.mask import MASK, mask_data
+from curation.dataset.job_inputs import JobInputs
 from curation.lists.plain_text import without_controls
-from curation.scorers.captions.kinds import clip_caption
-from curation.scorers.captions.scorer import ORIGINALS
+from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER, clip_caption
+from curation.scorers.transcript import writing
 from curation.url_secrets import without_secrets
-from pipelines.catalog.rows.corrected_times import delivered_columns
+from pipelines.catalog.queries.clip_columns import delivered_values
 from pipelines.catalog.tables.media import BLOCK
+from pipelines.export.shards.keys import Keys
 from pipelines.export.shards.video_format import as_json
 
-POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
-NOT_IN_JSON = (
-    *POINTERS,
-    *("place", "embedding", "fingerprint", "copy_signature"),
-    *(CORRECTION, *MANUAL_CROP, *ORIGINALS, *ENCODING_COLUMNS, CROP_SUBJECT),
-)
 RELATIVE = ("near_duplicate", "duplicate_of", "nearest_clip", "nearest_match")
 """Columns that change when other clips are added. In appended shards they are null, or no shard would stay."""
-ADDED = (
-    pa.field("decision", pa.string()),
-    pa.field("crop_box", pa.list_(pa.int64())),
-    pa.field("header_crop", pa.bool_()),
-    pa.field("shard_format", pa.string()),
-    pa.field(MASK, pa.list_(pa.struct([(name, pa.float64()) for name in MaskBox._fields]))),
-)
-"""Keys of a sample's JSON that are no columns of the dataset."""
+_PROSE = frozenset((CAPTION, *CAPTION_ORDER, "transcript", writing.EDITED))  # what looks like a path in these stays
 
 
 @dataclass(frozen=True)
@@ -56,6 +35,7 @@ class SampleFormat:
         texts: columns that are "" where they have no value.
         is_any_cropped: some clip of the export has a manual crop.
         append: the layout, in which the columns `RELATIVE` are null.
+        inputs: left out of the format's digest, or each new input folder would have all appended groups planned again.
         masks: the decision says `overlays: mask`.
     """
 
@@ -65,6 +45,8 @@ class SampleFormat:
     texts: tuple[str, ...]
     is_any_cropped: bool
     append: bool
+    keys: Keys
+    inputs: JobInputs = field(repr=False)
     masks: bool = False
 
 
@@ -100,7 +82,7 @@ class Sample:
 
 def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sample]:
     """The relation `clips` in the order of the shards: those in the relation `placed` first."""
-    texts, blank = set(format.texts), RELATIVE if format.append else ()
+    keys, texts, blank = format.keys.all, set(format.texts), RELATIVE if format.append else ()
     con.execute("SET threads = 1")  # each one takes memory for every column
     reader = con.sql(
         "SELECT c.* EXCLUDE (place, embedding, fingerprint, copy_signature), p.shard AS _shard "
@@ -121,18 +103,31 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
                 video = replace(video, quality=AS_STORED.quality)
             if video != AS_STORED:
                 row["shard_format"] = as_json(video)  # shards are rewritten when their JSON changes
-            meta = {
-                key: None if key in blank else _plain(value, "" if key in texts else None)
-                for key, value in row.items()
-                if key not in NOT_IN_JSON and not isinstance(value, bytes)
-            } | {"decision": format.decision}
             caption = without_secrets(without_controls(clip_caption(row) or ""))
+            values = {CAPTION: caption} | row | {"decision": format.decision}
+            meta = {
+                key: None if key in blank else _plain(values[key], "" if key in texts else None)
+                for key in keys & values.keys()
+            }
+            if not format.keys.has_whole_paths:
+                meta |= _without_folders(meta, format.inputs)
             yield Sample(row, _as_json(meta), caption.encode(), delivery, shard, stored)
+
+
+def _without_folders(meta: dict[str, Any], inputs: JobInputs) -> dict[str, str]:
+    texts = {key: value for key, value in meta.items() if isinstance(value, str) and key not in _PROSE}
+    public = {key: inputs.without_folders(text) for key, text in texts.items()}
+    return public | {"source_uri": inputs.relative(meta["source_uri"] or "")}
 
 
 def meta_of_file(sample: Sample, mp4: bytes) -> bytes:
     """Return the sample's JSON for this file. A clip that was to be copied may have been encoded after all."""
     delivery = sample.delivery
+    if delivery.is_stored and len(mp4) != sample.row["media_size"]:  # its row did not say that it must be turned
+        meta, encoded = json.loads(sample.meta), replace(delivery, is_transformed=True)
+        changed = {key: encoded.columns()[key] for key in ("width", "height", "codec", "copied_s")}
+        changed["crop_box"] = list(encoded.shown)
+        return _as_json(meta | {key: changed[key] for key in changed.keys() & meta.keys()})
     if not delivery.may_be_copied:
         return sample.meta
     from curation.clips.render import stream_of  # the codecs, which an export of copies does not need
@@ -151,7 +146,7 @@ def _as_json(meta: dict[str, Any]) -> bytes:
 def delivered(row: dict[str, Any], format: SampleFormat) -> tuple[Delivery, dict[str, Any]]:
     """Change a stored row into the delivered one. Returns its delivery, and the values that were replaced."""
     delivery = plan_delivery(row, format.crop_limit, format.video, masks=format.masks)
-    changed = delivered_columns(row, delivery)
+    changed = {name: value for name, value in delivered_values(row, delivery).items() if name in row}
     stored = {name: row[name] for name in changed}
     row |= changed
     return delivery, stored

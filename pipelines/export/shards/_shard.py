@@ -13,6 +13,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from curation.clips.mp4 import plain_copy
 from curation.dataset import schema
 from curation.dataset.held_copies import HeldCopies, matches_index
 from curation.dataset.shard_listing import shard_id, stored_id
@@ -26,7 +27,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.media import BLOCK, checked_member, stored_media, why
 from pipelines.export.shards._encoded import KEY, encoding_key, has_encoded, read_encoded
 from pipelines.export.shards._plans import Spilled
-from pipelines.export.shards._samples import POINTERS, RELATIVE, Sample, meta_of_file
+from pipelines.export.shards._samples import RELATIVE, Sample, meta_of_file
 from pipelines.export.shards.layout import OWN_DIGEST, SOURCES
 from workers.rendering import rendered
 from workers.tasks import in_threads, threads
@@ -80,14 +81,15 @@ def write_shard(
         raise OSError(f"{root} is not shared by all nodes of the cluster; use shared storage or a URL")
     samples = spilled.read(dataset.storage)
     errors: Errors = []
-    digest, older = hashlib.sha256(), hashlib.sha256()
+    digest = hashlib.sha256()
     for sample in samples:
-        clip_id, file, offset, size = (sample.row[key] for key in ("clip_id", *POINTERS[:3]))
-        digest.update(repr((clip_id, size)).encode() + sample.meta + sample.caption)
-        older.update(repr((clip_id, file, offset, size)).encode() + sample.meta + sample.caption)
-    # Clips move when small films come to share a file. Earlier releases wrote down where they were.
+        digest.update(repr((sample.row["clip_id"], sample.row["media_size"])).encode() + sample.meta + sample.caption)
     append = spilled.format.append
-    done = _complete(dataset, stem, samples, (digest.hexdigest(), older.hexdigest()), verify, held if append else ())
+
+    def may_stay(its_id: str) -> bool:
+        return spilled.format.keys.has_whole_paths or (append and its_id in held)
+
+    done = _complete(dataset, stem, samples, digest.hexdigest(), verify, may_stay)
     if done is None:
         preserve_if_needed(dataset.storage, stem, held, clips_move=not append)
         done = _write(dataset, stem, samples, digest.hexdigest(), limits, errors, written)
@@ -106,11 +108,12 @@ def preserve_if_needed(storage: Storage, stem: str, held: Collection[str], *, cl
 
 
 def _complete(
-    dataset: Dataset, stem: str, samples: list[Sample], digests: tuple[str, ...], verify: bool, held: Collection[str]
+    dataset: Dataset, stem: str, samples: list[Sample], digest: str, verify: bool, may_stay: Callable[[str], bool]
 ) -> dict[str, Any] | None:
     """The entry of a shard that is complete and made from the same clips, else None.
 
     A shard in which clips are missing counts as incomplete: their media may be back.
+    `may_stay`: whether the shard with this id needs only `has_same_samples`.
     """
     storage = dataset.storage
     try:
@@ -127,8 +130,8 @@ def _complete(
     if entry.pop("errors", 1) or size != entry["filesize"]:
         return None
     entry["id"] = shard_id(index)
-    is_as_planned = metadata.get(b"clipmill_plan", b"").decode() in digests
-    if not (is_as_planned or (entry["id"] in held and has_same_samples(storage, f"{stem}.tar", table, samples))):
+    is_as_planned = metadata.get(b"clipmill_plan", b"").decode() == digest
+    if not (is_as_planned or (may_stay(entry["id"]) and has_same_samples(storage, f"{stem}.tar", table, samples))):
         return None
     return entry if not verify or matches_index(storage, f"{stem}.tar", table) else None
 
@@ -161,11 +164,11 @@ def _write(
                     | {"message": message}
                 )
                 continue
-            values = json.loads(sample.meta)
-            own.append(own_values(values, sample.caption))
-            row = {key: sample.row[key] for key in ("clip_id", "duration_s", "frames")} | _selected_by(values)
+            own.append(own_values(json.loads(sample.meta), sample.caption))
+            meta = meta_of_file(sample, data)
+            row = {key: sample.row[key] for key in ("clip_id", "duration_s", "frames")} | _selected_by(json.loads(meta))
             row[KEY] = encoding_key(sample)
-            for kind, content in (("mp4", data), ("json", meta_of_file(sample, data)), ("txt", sample.caption)):
+            for kind, content in (("mp4", data), ("json", meta), ("txt", sample.caption)):
                 member = tarfile.TarInfo(f"{clip_id}.{kind}")
                 member.size, member.mode, member.mtime = len(content), 0o644, 0
                 row |= {f"{kind}_offset": tar.offset + BLOCK, f"{kind}_size": len(content)}
@@ -250,8 +253,8 @@ def _pieces(dataset: Dataset, samples: list[Sample]) -> Iterator[tuple[Sample, b
 
 
 def _delivered(dataset: Dataset, limits: Limits, sample: Sample, piece: bytes | Exception | None) -> bytes | Exception:
-    if sample.encoded and (encoded := read_encoded(dataset.storage, sample.encoded)):
-        return encoded
+    if sample.encoded and (encoded := plain_copy(read_encoded(dataset.storage, sample.encoded) or b"")):
+        return encoded  # an earlier export may have cut it without turning it
     try:
         if piece is None or sample.delivery.span:  # the row of a span points to no member: it may be made of several
             stored = stored_media(dataset, sample.row)
@@ -269,7 +272,7 @@ def _delivered(dataset: Dataset, limits: Limits, sample: Sample, piece: bytes | 
 # Whether a shard has the right samples, apart from what changes with other clips.
 #
 # A new video changes the nearest neighbours of old clips, and the first edited caption or manual crop adds a key to the
-# JSON of all. For a shard that somebody holds, that is not worth a second copy.
+# JSON of all. For a shard that somebody holds, that is not worth a second copy. Nor may it change an earlier release's.
 
 
 def own_values(meta: dict[str, Any], caption: bytes) -> bytes:

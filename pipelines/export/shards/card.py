@@ -26,6 +26,7 @@ from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.audit import Audit, audit_lines
+from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart
 from pipelines.catalog.verdicts.split import SPLITS, TRAIN
@@ -33,12 +34,12 @@ from pipelines.catalog.words import formatting
 from pipelines.catalog.words.filters import recorded_filters
 from pipelines.export.shards._contents import Contents, by_license, by_model, by_source_type, totals
 from pipelines.export.shards._kept_files import connected, exported_schema, rows_of
-from pipelines.export.shards._samples import ADDED, NOT_IN_JSON
+from pipelines.export.shards.keys import recorded_keys
 from pipelines.export.shards.layout import placed_among, shard_numbers
 from pipelines.export.shards.video_format import has_header_crops
 
 CARD, BESIDE = NAMES = ("README.md", "README.clipmill.md")
-_DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)  # the header names hundreds of columns
+_DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)  # the header can name hundreds of columns
 _FILTERS = "## Filters"
 _AUDIT = "## Audit\n\nManual answers about random samples, with 95 % intervals, as of the last export."
 _CROPPED = "(`crop: auto`)"
@@ -104,7 +105,8 @@ def write_card_of(
         storage.remove(f"{folder}/{OVERRIDE}")
         return
     version = stored_version(storage, folder, filled)
-    loading = loader_config(version, {split or TRAIN: split and f"{split}/" for split in filled}, schema)
+    keys = recorded_keys(storage, name).fields(schema)
+    loading = loader_config(version, {split or TRAIN: split and f"{split}/" for split in filled}, keys)
     if target == CARD:
         storage.remove(f"{folder}/{OVERRIDE}")
     else:
@@ -146,7 +148,8 @@ def write_card_of(
         _FILTERS,
         filters,
     ]
-    storage.write(f"{folder}/{target}", _signed(without_secrets("\n\n".join(sections)) + "\n\n").encode())
+    text = read_job_inputs(storage).without_folders(without_secrets("\n\n".join(sections)))
+    storage.write(f"{folder}/{target}", _signed(text + "\n\n").encode())
     if target == CARD:
         storage.remove(f"{folder}/{BESIDE}")
 
@@ -236,11 +239,10 @@ OVERRIDE = ".huggingface.yaml"
 _INDEX = r"\d+\.index\.parquet"
 
 
-def loader_config(version: str, splits: Mapping[str, str], columns: pa.Schema) -> dict[str, Any]:
+def loader_config(version: str, splits: Mapping[str, str], keys: Sequence[pa.Field]) -> dict[str, Any]:
     """`configs` and `dataset_info`. `splits`: the path of each within the export, with a final slash unless empty."""
     files = [{"split": name, "path": f"{path}*.tar"} for name, path in splits.items()]
     config = {"config_name": "default", "description": f"content {version}", "data_files": files}
-    keys = [each for each in (*columns, *ADDED) if each.name not in NOT_IN_JSON and not _is_binary(each.type)]
     features = [
         {"name": "mp4", "dtype": "video"},
         {"name": "json", "struct": [{"name": each.name} | _feature(each.type) for each in keys]},
@@ -265,10 +267,6 @@ def stored_version(storage: Storage, export: str, splits: Iterable[str]) -> str:
     folders = [inside(export, split) for split in splits]
     names = [f"{each}/{name}" for each in folders for name in storage.list(each) if re.fullmatch(_INDEX, name)]
     return version_of(storage.each(lambda name: shard_id(storage.read(name)), names))
-
-
-def _is_binary(kind: pa.DataType) -> bool:
-    return bool(pa.types.is_binary(kind) or pa.types.is_large_binary(kind))
 
 
 def _feature(kind: pa.DataType) -> dict[str, Any]:

@@ -8,6 +8,7 @@ whose samples change, is written again. The shards' own indexes say where the cl
 import json
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Any, NamedTuple
 
@@ -139,13 +140,14 @@ _READ = (*shard_summary.FACTS.names, "clip_id", "mp4_size", "txt_size", "motion_
 
 
 def write_summary(storage: Storage, folder: str, shards: Sequence[dict[str, Any]]) -> None:
-    """Of these entries of index.json, if they are many. Raises KeyError for the indexes of an early release."""
+    """Of these entries of index.json, if they are many and their indexes have what it needs."""
     if len(shards) < shard_summary.FROM_SHARDS:
         return
     size = shard_summary.BLOCK_SHARDS
     batches = [shards[start : start + size] for start in range(0, len(shards), size)]
     blocks = over_parts(_block, batches, storage.uri, folder, step="summarizing shards")
-    shard_summary.write_summary(storage, f"{folder}/{shard_summary.NAME}", blocks)
+    with suppress(KeyError):
+        shard_summary.write_summary(storage, f"{folder}/{shard_summary.NAME}", blocks)
 
 
 def _block(shards: Sequence[dict[str, Any]], root: str, folder: str) -> shard_summary.Block:

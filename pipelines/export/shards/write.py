@@ -3,30 +3,31 @@
     shards/NAME/000000.tar            per clip <clip_id>.mp4, .json, .txt, in this order (USTAR, no dates, no owners)
     shards/NAME/000000.index.parquet  one row per clip (`INDEX`): where its three members' bytes are in the tar
     shards/NAME/index.json            the shards with their sizes, written last: an export without it is not complete
+    shards/NAME/keys.json             the keys of the samples' JSON (`pipelines.export.shards.keys`)
     shards/NAME/errors.parquet        clips that could not be exported and why (`ERRORS`); only when there are any
     shards/NAME/summary.parquet       with many shards, what the trainer starts from (`curation.dataset.shard_summary`)
     shards/NAME/groups.json           of a large dataset, which files of clips/ gave which shards
     shards/NAME/.made-from.json       the state of the dataset that they are of (`curation.dataset.made_from`)
     shards/NAME/README.md             a dataset card
 
-For a decision with a validation split, all but the card are in shards/NAME/train and shards/NAME/validation.
+For a decision with a validation split, all but the card and the keys are in its folders train/ and validation/.
 
 Order: ascending clip_id. A clip_id is a hash, so neighbours come from unrelated sources: the order is a shuffle, and
 the same one every time. A shard is closed before it would exceed the target size or number of clips. With the
 layout `append` this holds for the clips that each export adds (`pipelines.export.shards.layout`), and in a large
 dataset for each group of files (`pipelines.export.shards._plans`).
 
-`.json` holds the clip's row of `curation.dataset.schema.CLIPS` without the embedding and the columns that point into
-the media tars, plus `decision`: all of its captions among them, from which the trainer chooses. `.txt` is the caption
-that goes with the clip (`curation.dataset.schema.clip_caption`) and is always there, empty when the clip has none, so
-that every sample has the same three members and `to_tuple("mp4", "txt")` works on all of them.
+`.json` describes the delivered clip, and has its scores and all of its captions, from which the trainer chooses. The
+models' names are in index.json, and no file names a folder of this machine. `.txt` is the caption that goes with the
+clip (`clip_caption`) and is always there, empty when the clip has none, so that every sample has the same three members
+and `to_tuple("mp4", "txt")` works on all of them.
 
 The JSON is strict. A missing number is null. A missing text is "" where other clips of the export have one, for readers
 that take the type of a key from the first samples; the card declares all types.
 
-No frame is decoded, except of HDR, corrected and repaired clips, and where one codec, size or rate is asked
-for. Those are cut or re-encoded; their `.json` has the delivered size and rate, and `crop_box` (left, top, width,
-height) says where they lie in the stored frame.
+No frame is decoded, except of rotated, anamorphic, HDR, corrected and repaired clips, and where one codec, size or rate
+is asked for. Those are cut or re-encoded, and `crop_box` (left, top, width, height) says where they lie in the stored
+frame.
 
 A shard that a held version has is preserved before it is replaced (`curation.dataset.versions`), and a clip that some
 shard has in the same encoding is copied from there.
@@ -38,7 +39,7 @@ checksums, so that resuming a large export does not read them again.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -65,10 +66,12 @@ from pipelines.catalog.outputs import as_owner_of_export, removals
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.split import SPLITS, VALIDATION
 from pipelines.export.limits import rendering_limits
+from pipelines.export.shards._contents import models_by_column
 from pipelines.export.shards._plans import Plans, folder_of
 from pipelines.export.shards._shard import preserve_if_needed, write_shard
 from pipelines.export.shards.card import NAMES as CARDS
 from pipelines.export.shards.card import OVERRIDE, write_card_of
+from pipelines.export.shards.keys import KEYS, record_keys
 from pipelines.export.shards.layout import GROUPS, MARKER, ShardLimits, appends, write_summary
 from pipelines.export.shards.named_versions import verify_versions
 from pipelines.export.shards.video_format import FORMAT, chosen_format, codec_warnings
@@ -83,7 +86,7 @@ ERRORS: pa.Schema = pa.schema(
     ],
     metadata={"clipmill_schema": str(schema.VERSION)},
 )
-_OWN_FILES = (MARKER, FORMAT, OF_SHARDS, OVERRIDE, *CARDS)
+_OWN_FILES = (MARKER, KEYS, FORMAT, OF_SHARDS, OVERRIDE, *CARDS)
 
 
 @dataclass(frozen=True)
@@ -110,6 +113,8 @@ def export(
     even_motion: bool = False,
     header_crop: bool | None = None,
     quality: str | None = None,
+    columns: Sequence[str] | None = None,
+    renew: bool = False,
     verify: bool = False,
     show: Callable[[Exported], None] = lambda done: None,
     wait: bool = False,
@@ -123,6 +128,8 @@ def export(
     these, that of the existing export stays. If some readers cannot decode the clips, the result has `warnings`.
     `header_crop`: crop H.264 and HEVC clips in their headers, without re-encoding; None keeps the existing choice.
     `quality`: `source`, `high` or `compact`, of the clips that are encoded; None keeps the existing choice.
+    `columns`: further ones for the samples' JSON, by name or pattern; None keeps the existing choice.
+    `renew`: give the JSON the keys that a new export would have, and relative paths.
     `verify`: read shards that are there against their checksums, and write those again that are damaged. Held
     versions are repaired from intact copies; if a shard has none, the result counts the `damaged_holds`.
     `show` is told after every shard and re-encoded clip. What it raises ends the export; the same call resumes it.
@@ -149,7 +156,7 @@ def export(
         quality=quality,
     )
     write = partial(_export, where, name, ShardLimits(shard_bytes, shard_clips), layout, choose_format, verify, show)
-    return as_owner_of_export(storage, name, write, wait=wait)
+    return as_owner_of_export(storage, name, partial(write, columns=columns, renew=renew), wait=wait)
 
 
 def _export(
@@ -160,11 +167,14 @@ def _export(
     choose_format: Callable[[], OutputFormat],
     verify: bool,
     show: Callable[[Exported], None],
+    *,
+    columns: Sequence[str] | None = None,
+    renew: bool = False,
 ) -> dict[str, Any]:
     rows = where.storage.stamps("clips")
     removed_before = removals(where.storage)
     state = made_from(where.storage, name)
-    plans = Plans(where, name)
+    plans = Plans(where, name, columns, renew)
     decision, total = plans.record, plans.record["clips"]["kept"]
     splits = [split for split in plans.splits if split]
     by_hand = decision["rules"].get(schema.BY_HAND.name, {}).get("clips", {})
@@ -182,6 +192,7 @@ def _export(
         storage.remove(f"{folder}/index.json")
         storage.remove(f"{folder}/{shard_summary.NAME}")
         storage.remove_leftovers(folder)
+    record_keys(storage, name, plans.keys)
     forget_listings()
     held = versions.held_by_path()  # without index.json, no other shard can come to be held
     for folder in set(every_folder) - set(folders.values()):  # from when the decision had splits, or had none
@@ -219,7 +230,7 @@ def _export(
             with afresh(), _Errors(where, f"{folder}/errors.parquet") as errors, closing(made):  # tasks write here
                 for shard, failed in chain(((entry, []) for entry in plans.splits[split].unchanged), made):
                     for error in failed:
-                        errors.append(error)
+                        errors.append(error | {"message": plans.inputs.without_folders(error["message"])})
                     if shard["nsamples"]:
                         shards[split].append(shard)
                     done = Exported(
@@ -232,7 +243,7 @@ def _export(
             lost[split] = errors.count
     if removals(storage) != removed_before or (done.errors and not rows.items() <= storage.stamps("clips").items()):
         # Meanwhile a video was removed, or a job has ended and moved the clips of small videos. Whole shards stay.
-        return _export(where, name, shard_limits, layout, choose_format, verify, show)
+        return _export(where, name, shard_limits, layout, choose_format, verify, show, columns=columns, renew=renew)
     # Remove stale shards, then write the summaries, the card and, last, index.json.
     contents = {}
     for split, folder in folders.items():
@@ -242,6 +253,7 @@ def _export(
         contents[split] = plans.splits[split].finish(shards[split], f"{folder}/errors.parquet" if lost[split] else None)
         write_summary(storage, folder, shards[split])
     write_card_of(storage, name, plans.schema, contents, decision)
+    models = models_by_column(chain.from_iterable(contents.values()), plans.keys.all, plans.inputs)
 
     def summary(listed: list[dict[str, Any]], failures: int) -> dict[str, Any]:
         return {
@@ -254,7 +266,7 @@ def _export(
             "errors": failures,
             "by_hand": {"kept": by_hand.get("kept", 0), "dropped": by_hand.get("dropped_alone", 0)},
             "order": "append" if append else "clip_id",
-        }
+        } | ({} if plans.keys.has_whole_paths else {"models": models})  # else each sample names them
 
     indexes = {split: summary(shards[split], lost[split]) for split in folders}
     if splits:  # by which the trainer knows the held-out videos that have no clip here

@@ -32,10 +32,9 @@ _PINK = np.array([255, 40, 190])
 
 
 def as_delivered(clip: clipmill.Clip) -> Delivered:
-    delivery = clip.delivery
-    start_s = clip.start_s + (delivery.trim.start_s if delivery.trim else 0)
+    delivery, start_s = clip.delivery, clip.start_s
     left, top, width, height = delivery.box
-    box = 100 * np.divide((left, top, left + width, top + height), (clip.width, clip.height) * 2)
+    box = 100 * np.divide((left, top, left + width, top + height), (clip.stored["width"], clip.stored["height"]) * 2)
     return Delivered(start_s, start_s + delivery.duration_s, delivery.rate_fps, box.tolist())
 
 

@@ -71,7 +71,7 @@ class Review:
         self.wanted = self.usable & (self.clean | ~self.queue().clips.keeps.where)
 
     def _read(self) -> None:
-        self.rows = self.clips.to_arrow(["clip_id", "source_uri", "start_s", *COLUMNS]).to_pylist()
+        self.rows = self.clips.to_arrow(["clip_id", "source_uri", "start_s", *COLUMNS], stored=True).to_pylist()
         self.truths = [truth_of(row, self.videos[row["source_uri"]]) for row in self.rows]
         self.clean = np.array([each.is_clean for each in self.truths])
 

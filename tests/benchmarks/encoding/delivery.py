@@ -57,7 +57,7 @@ def psnr_db(clip: clipmill.Clip, stored: list[av.VideoFrame], path: Path) -> flo
     for number in SAMPLED:
         frame, at_s = frames[number], (start + number + 0.5) / FPS
         size, made = (frame.width, frame.height), rgb(frame)
-        box = sizes.framed(clip.delivery, clip, size).box
+        box = sizes.framed(clip.delivery, clip.stored, size).box
         nearby = [each for each in stored if abs(each.time - at_s) < NEARBY_S]
         squared = (bicubic(rgb(each), square_size) for each in nearby)
         ideals = (ideal for image in squared for ideal in references(image, box, size))

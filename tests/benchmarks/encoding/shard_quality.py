@@ -12,6 +12,7 @@ from typing import Any
 import av
 import cv2
 import numpy as np
+import pyarrow.parquet as pq
 
 from curation.video.decode import decode
 from curation.video.planes import stored_planes
@@ -46,11 +47,19 @@ def samples_a_cpu_second(shards: Path) -> float:
 
 
 def _samples(shards: Path) -> Iterator[tuple[dict[str, Any], bytes]]:
+    """Yield each JSON, with the source's whole path, `source_start_s` by its own clock, and whether it `is_copied`."""
+    columns = ["clip_id", "source_uri", "start_s", "start_pts", "time_base", "copied_s", "media_size"]
+    stored = {row["clip_id"]: row for row in pq.read_table(shards.parents[1] / "clips", columns=columns).to_pylist()}
     for path in sorted(shards.glob("*.tar")):
         with tarfile.open(path) as tar:
             members = (file.read() for member in tar if (file := tar.extractfile(member)))
-            for mp4, row, _ in zip(members, members, members, strict=True):
-                yield json.loads(row), mp4
+            for mp4, text, _ in zip(members, members, members, strict=True):
+                row = json.loads(text)
+                clip = stored[row["clip_id"]]
+                row["source_uri"] = clip["source_uri"]
+                row["source_start_s"] = clip["start_pts"] * clip["time_base"] + row["start_s"] - clip["start_s"]
+                row["is_copied"] = len(mp4) == clip["media_size"] and np.isclose(clip["copied_s"], row["duration_s"])
+                yield row, mp4
 
 
 def _squared_errors(row: dict[str, Any], mp4: bytes) -> list[float]:
@@ -62,7 +71,7 @@ def _squared_errors(row: dict[str, Any], mp4: bytes) -> list[float]:
         "progressive",
         "none",
     )
-    if not is_plain or np.isclose(row["copied_s"], row["duration_s"]):
+    if not is_plain or row["is_copied"]:
         return []
     delivered = {}
     with av.open(io.BytesIO(mp4), "r") as clip:

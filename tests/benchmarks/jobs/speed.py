@@ -150,7 +150,7 @@ def _bytes_over_source(shards: Path) -> float:
     """Return the bytes of the shards over those of the sources' packets, video and audio, in the delivered times."""
     spans_s = defaultdict(list)
     for row, _ in shard_quality._samples(shards):
-        spans_s[row["source_uri"]].append((row["start_pts"] * row["time_base"], row["end_pts"] * row["time_base"]))
+        spans_s[row["source_uri"]].append((row["source_start_s"], row["source_start_s"] + row["duration_s"]))
     source_bytes = 0
     for uri, spans in spans_s.items():
         with av.open(uri.removeprefix("file://")) as source:

@@ -29,10 +29,11 @@ EXAMPLES = Path(__file__).parents[3] / "docs/examples"
 def run_file(tmp_path, monkeypatch):
     """Returns the example's run for an output and a number of steps, on clips with logs of actions."""
     monkeypatch.syspath_prepend(EXAMPLES)
+    monkeypatch.setenv("VIDEOS", str(tmp_path))
     clips = []
     for number, dx in enumerate((-2.0, 2.0, -1.0, 1.0, 2.0)):
         (tmp_path / f"{number}.csv").write_text(f"time_s,dx,dy\n0,0,0\n10,{dx},0\n20,{dx},0\n")
-        clips.append(clip(number, size=(32, 48), dx=dx, source_uri=f"{tmp_path}/{number}.mp4", start_s=10.0))
+        clips.append(clip(number, size=(32, 48), dx=dx, source_uri=f"{number}.mp4", start_s=10.0))
     write_shard(tmp_path / "train.tar", clips[:4])
     write_shard(tmp_path / "held-out.tar", clips[4:])
 

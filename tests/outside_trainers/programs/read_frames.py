@@ -1,4 +1,4 @@
-"""Reads clips in torchcodec or decord, in order and by seeking, and saves their frames and times beside them."""
+"""Reads clips in torchcodec or decord, in order and by seeking, and saves their frames, times and rate beside them."""
 
 import sys
 from pathlib import Path
@@ -13,7 +13,7 @@ def with_torchcodec(path, order, seek_mode):
     frames = [video.get_frame_at(number) for number in order(len(video))]
     for frame in frames[len(video) :]:
         assert video.get_frame_played_at(frame.pts_seconds + 0.01).data.equal(frame.data)
-    return [frame.data.numpy() for frame in frames], [frame.pts_seconds for frame in frames]
+    return [frame.data.numpy() for frame in frames], [frame.pts_seconds for frame in frames], video.metadata.average_fps
 
 
 def with_decord(path, order):
@@ -21,7 +21,8 @@ def with_decord(path, order):
 
     video = VideoReader(str(path), num_threads=1)
     numbers = order(len(video))
-    return [video[number].asnumpy() for number in numbers], video.get_frame_timestamp(numbers)[:, 0]
+    frames = [video[number].asnumpy() for number in numbers]
+    return frames, video.get_frame_timestamp(numbers)[:, 0], video.get_avg_fps()
 
 
 def forward_then_shuffled(count):
@@ -30,7 +31,8 @@ def forward_then_shuffled(count):
 
 reader, *options = sys.argv[1:]
 for path in sorted(Path().glob("*.mp4")):
-    frames, times_s = {"torchcodec": with_torchcodec, "decord": with_decord}[reader](
+    frames, times_s, rate_fps = {"torchcodec": with_torchcodec, "decord": with_decord}[reader](
         path, forward_then_shuffled, *options
     )
-    np.savez(path.with_suffix(".npz"), frames=frames, times_s=times_s, numbers=forward_then_shuffled(len(frames) // 2))
+    numbers = forward_then_shuffled(len(frames) // 2)
+    np.savez(path.with_suffix(".npz"), frames=frames, times_s=times_s, numbers=numbers, rate_fps=rate_fps)

@@ -203,7 +203,7 @@ def test_shards_and_trainer_folders_are_written_per_split(tmp_path):
     clips = clipmill.open(out).filter(SPLIT).save("default")
     paths = clips.write_shards(shard_clips=20)
     assert sorted(paths) == sorted(map(str, folder.rglob("*.tar")))
-    assert sorted(path.name for path in folder.iterdir()) == [".made-from.json", "README.md", "train", "validation"]
+    assert {path.name for path in folder.glob("[!.]*")} == {"README.md", "keys.json", "train", "validation"}
     for name, flags in (("train", []), ("validation", ["--split", "validation"])):
         assert in_shards(folder / name) == ids(clips.split(name)) != set()
         assert json.loads((folder / name / "index.json").read_text())["clips"] == len(clips.split(name))

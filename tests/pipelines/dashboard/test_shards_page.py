@@ -25,6 +25,7 @@ from pipelines.dashboard.common.files import routes
 from pipelines.dashboard.common.registry import Registry, Runs
 from pipelines.dashboard.shards._exports import export_rows
 from pipelines.dashboard.shards.routes import shards_routes
+from pipelines.export.shards.keys import Keys, record_keys
 from pipelines.export.shards.write import export
 from tests.pipelines.dashboard.pages import serving_app
 from tests.pipelines.dashboard.written_runs import add_batch, write_run
@@ -125,6 +126,21 @@ def test_header_crops_are_chosen_for_a_decision_that_crops(laptop, address, out)
     expect(laptop.locator(".state")).to_have_text("current")
     expect(laptop.get_by_label("Crop without encoding again")).to_be_checked()
     assert json.loads((out / "shards/default/format.json").read_text())["all_sides"]
+
+
+def test_no_download_names_a_folder_once_earlier_shards_are_renewed(laptop, address, out):
+    record_keys(Dataset(out).storage, "default", Keys(has_whole_paths=True))
+    export(str(out), "default")
+    link = f"{address}/d/{out.name}"
+    assert b"/films/" in httpx.get(f"{link}/shards/archive?export=default").content
+    laptop.goto(f"{link}/shards")
+    laptop.get_by_role("button", name="Renew").click()
+    expect(laptop.get_by_role("button", name="Renew")).to_have_count(0)
+    for path in ("shards/archive?export=default", "download.csv?decision=default"):
+        content = httpx.get(f"{link}/{path}").content
+        assert b"film 1.mp4" in content
+        assert b"/films/" not in content
+        assert str(out.parent).encode() not in content
 
 
 def test_shards_are_not_written_beside_the_datasets_job(out, monkeypatch):

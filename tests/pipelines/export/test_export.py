@@ -214,7 +214,7 @@ def test_an_export_that_is_cancelled_says_how_far_it_was_and_is_carried_on(root:
         export(str(root), "default", shard_clips=7, show=show)
     assert [(done.clips, done.total) for done in seen] == [(0, whole["clips"]), (7, whole["clips"])]
     assert seen[1].bytes == len(wanted["000000.tar"])
-    assert sorted(content(root)) == ["000000.index.parquet", "000000.tar"]
+    assert sorted(content(root)) == ["000000.index.parquet", "000000.tar", "keys.json"]
     export(str(root), "default", shard_clips=7)
     assert content(root) == wanted
 
@@ -315,4 +315,4 @@ def test_nothing_kept_gives_an_empty_but_complete_export(root: Path) -> None:
     decide(str(root), {"motion.coarse": {"min": 1e9}}, "none")
     summary = export(str(root), "none")
     assert summary["clips"] == 0
-    assert sorted(path.name for path in (root / "shards/none").iterdir()) == [".made-from.json", "index.json"]
+    assert {path.name for path in (root / "shards/none").iterdir()} == {".made-from.json", "index.json", "keys.json"}

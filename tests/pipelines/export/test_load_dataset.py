@@ -57,7 +57,8 @@ def test_shards_whose_first_samples_lack_values_are_strict_json_and_load(tmp_pat
         assert meta["motion_coarse"] == pytest.approx(row["motion_coarse"])
         assert meta["aesthetic"] == (row["aesthetic"] and [4.5, None, None])
         assert (meta["likes"], meta["checked"]) == ((2**40, True) if key == last else (None, None))
-        assert meta["watermark"] is meta["weight"] is None
+        assert meta["weight"] is None
+        assert "watermark" not in meta
 
 
 @pytest.mark.parametrize("edited", [pytest.param(False, marks=pytest.mark.long), True])

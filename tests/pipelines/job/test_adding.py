@@ -106,7 +106,7 @@ def test_videos_of_a_renamed_folder_keep_their_clips(curated: list[str], how: st
     ]
     assert sources[-1]["duplicate_of"] == sources[0]["source_uri"]
     with tarfile.open("out/shards/default/000000.tar") as shard:
-        assert json.load(shard.extractfile(f"{clip}.json"))["source_uri"] == sources[0]["source_uri"]
+        assert json.load(shard.extractfile(f"{clip}.json"))["source_uri"] == "a.mp4"
     Path("moved/a.txt").write_text("red cars")
     curate("moved -o out --add")
     captions = {row["clip_id"]: row["caption_source"] for row in Dataset("out").clips().to_pylist()}

@@ -163,7 +163,7 @@ def test_parts_read_only_the_columns_and_files_that_are_asked_for(root, monkeypa
     clips, read, part = clipmill.open(root), [], ClipPart.take
     head, shuffled = clips[:2], clips.sort("motion.coarse")
     monkeypatch.setattr(ClipPart, "take", lambda *given: read.append((given[0].name, given[2])) or part(*given))
-    parts = clips.parts(["short_side"])
+    parts = clips.parts(["short_side"], stored=True)
     assert next(parts).to_pydict() == {"short_side": [64] * 6}
     assert read == [("part-00000.parquet", ["clip_id", "width", "height"])]
     assert len(list(head.parts(["height"]))) == 1

@@ -58,9 +58,10 @@ async function follow(status) {
 
 async function act(action, target, hold) {
   const name = target.closest("[data-export]").dataset.export;
-  const choices = action === "write" ? { header_crop: headerCrop(name) } : {};
+  const renew = action === "renew", writes = renew || action === "write";
+  const choices = writes ? { header_crop: headerCrop(name), renew } : {};
   try {
-    const answer = await request(action, { export: name, hold, ...choices });
+    const answer = await request(writes ? "write" : action, { export: name, hold, ...choices });
     if (action === "release") { // which is no task, and leaves a running one alone
       await list().finally(() => say(answer));
       return;
@@ -86,7 +87,7 @@ $("exports").onclick = (event) => {
     download(target).catch(complain);
   }
   if (event.detail > 1) return;  // the second of a double click
-  if (action === "write" || (action === "release" && confirm(`${loss} Release it?`))) act(action, target, hold);
+  if (action === "write" || action === "renew" || (action === "release" && confirm(`${loss} Release it?`))) act(action, target, hold);
 };
 $("exports").onsubmit = (event) => {
   event.preventDefault();
