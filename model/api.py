@@ -30,6 +30,7 @@ from model.training.run_file.config_file import ConfigError, load_config, parse_
 from model.training.run_file.data_sources import redirected
 from model.training.stage_data.samples import stage_data
 from model.training.stage_data.stage_shards import held_out_shards
+from model.training.stage_data.updates import patterns_of, update_shards
 from model.training.tools.trained_models import trained_with_loras
 from model.video_io import read_image, write_video
 
@@ -139,7 +140,7 @@ def batches(
     """Return this rank's samples for each step from `first_step` up to `steps`. Held-out videos are left out.
 
     A step's samples depend only on the shards, the seed and the step. So to resume, on any number of ranks, give the
-    number of steps that are done as `first_step`.
+    number of steps that are done as `first_step`. At step 0, shards in a dataset are first brought up to date.
 
     Args:
         stage: other keys of a run file's stage, such as `fps` and `crop`.
@@ -154,7 +155,10 @@ def batches(
     stage = {"name": "batches", "task": "text_to_video", "uncaptioned": "train", **stage}
     stage |= {"steps": steps, "global_batch": global_batch, "frames": frames, "height": height, "width": width}
     data = {"shards": [shards] if isinstance(shards, str | Path) else list(shards), "workers": workers}
-    config = redirected(_config_of({"output": "unused", "data": data, "seed": seed, "stages": [stage]}, "batches"))
+    config = _config_of({"output": "unused", "data": data, "seed": seed, "stages": [stage]}, "batches")
+    if not first_step:
+        update_shards(patterns_of(config))
+    config = redirected(config)
     found = stage_data(
         config.data, config.stages[0], seed=seed, size_multiple=math.gcd(height, width, _BUCKET_MULTIPLE),
         held_out=held_out_shards(config), motion=False,

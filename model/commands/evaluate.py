@@ -239,10 +239,12 @@ def loss_command(
     from model.evaluation.held_out_loss import held_out_losses
     from model.training.run_file.config import DataConfig
     from model.training.run_file.data_sources import redirected_data
+    from model.training.stage_data.updates import update_shards
 
     if only and not DECISION_FILE.fullmatch(only):
         raise click.BadParameter("name a file like DATASET/decisions/NAME.parquet", param_hint="--decision")
     with _explained():
+        update_shards(shards)
         shards = redirected_data(DataConfig(shards=shards, only=only or "")).shards
         given = {key: value for key, value in stage.items() if value is not None}
         found = held_out_losses(models, shards, clips=clips, settings=given)

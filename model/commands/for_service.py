@@ -249,7 +249,7 @@ def _fine_tune(
         check_weight_files(weights, policy)
     versions = _written_versions(dataset, export, hold) if clips else None
     with _reading_under(policy):
-        made = form_recipe(dataset if clips else None, start, decision=export, **choices)
+        made = form_recipe(dataset if clips else None, start, decision=export, update=False, **choices)
     if versions is not None:
         made["text"] = made["text"].replace(f"{dataset}/{versions.export}", f"{dataset}/{versions.folder(hold)}")
     return made
@@ -266,7 +266,7 @@ def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dic
     """Return `train recipe` with `export` in stage I, and in the later stages too unless they have their own shards."""
     from model.training.tools.recipe import recipe
 
-    options: dict[str, Any] = {"tiny": size == "tiny", "mini": size == "mini", "output": output}
+    options: dict[str, Any] = {"tiny": size == "tiny", "mini": size == "mini", "output": output, "update": False}
     if not hold and not (made := recipe(dataset, {"I": export}, **options)).missing:
         return {"text": made.text, "notes": made.notes}
     versions = _written_versions(dataset, export, hold)

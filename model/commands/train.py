@@ -231,6 +231,7 @@ def recipe_command(
     Frames and sizes are fitted to the clips. What was fitted, what each stage loses, and the commands that make any
     missing export are printed to stderr.
     """
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
     if start and (tiny or mini or images or videos):
         raise click.UsageError("--from writes one stage, so it takes none of --tiny, --mini, --images and --videos")
     of_fine_tuning = {"--all-weights": all_weights, "--photos": photos, "--trigger-word": trigger_word, "--task": task}

@@ -138,6 +138,19 @@ def stale_latents(sets: Sequence[Selection]) -> list[np.ndarray]:
     return [np.array(sorted(samples), np.int64) for samples in found]
 
 
+def lost_and_changed(latents: SampleTable, clips: SampleTable) -> tuple[int, int]:
+    """Count the latents whose clip is not among these, and those whose clip has changed. Raises ShardError."""
+    numbers = {key: number for number, key in enumerate(clips.table["key"].to_pylist())}
+    lost = changed = 0
+    for url, index in zip(latents.urls, latents.indexes(range(len(latents.urls))), strict=True):
+        for row in index.to_pylist():
+            if (number := numbers.get(row["key"])) is None:
+                lost += 1
+            elif made_from := _json_of(url, row).get(CLIP_DIGEST):
+                changed += made_from != clip_digest(clips.urls[clips.shard_of(number)], clips.row(number))
+    return lost, changed
+
+
 def clip_digest(url: str, row: dict[str, Any]) -> str:
     """A hash of what a correction changes in a sample: its media, its mask and its caption. Raises ShardError."""
     crc32 = zlib.crc32(member_of(url, row, "media")) if row["media_crc32"] is None else row["media_crc32"]

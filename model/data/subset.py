@@ -47,6 +47,12 @@ def subset_version(storage: Storage, export_version: str, decision: str) -> str:
     return f"{export_version}-{decision}-{_open_decision(storage, decision).digest}"
 
 
+def decision_of_subset(hold: str) -> str:
+    """Return the decision that a hold of this name is the index of; "" for any other hold."""
+    named = re.fullmatch(r"subset-[^-]+-(.+)-[^-]+", hold)
+    return named[1] if named else ""
+
+
 def subset_index(versions: Versions, source: str, name: str) -> Hold:
     """Return the index of decision `name` in the hold `source`, or for "" in the newest export; make it if need be.
 

@@ -7,7 +7,7 @@ import json
 import logging
 import weakref
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -39,7 +39,7 @@ from model.training.checkpoints.results import LORA, MODEL, UNFINISHED, is_finis
 from model.training.export import SavedSteps, export_stage
 from model.training.family import Family, family_class, starting_point
 from model.training.launch.attempt import Attempt, launch_id
-from model.training.launch.failures import ValidationFailed, why_not_compile
+from model.training.launch.failures import Interrupted, ValidationFailed, why_not_compile
 from model.training.launch.history import Position
 from model.training.launch.lockstep import ClipsRemoved
 from model.training.launch.ranks import process_group
@@ -57,6 +57,7 @@ from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.stage_data.stage_shards import forget_clips
+from model.training.stage_data.updates import patterns_of, update_shards, updating
 from model.training.step.layout import Footprint, Hardware, Layout
 from model.training.validation import Validation, clips_to_sample
 
@@ -135,10 +136,32 @@ def update_data(config: TrainConfig) -> list[str]:
         process_group(threads=1, cpu=True) as ranks,
         own_output(config.output, ranks.control, "stop it first", takes_over=False),
     ):
+        update_shards(patterns_of(config))
         lines = RunData(config.output).update(config)
         for number in range(1, len(config.stages) + 1):
             forget_clips(stage_folder(config, number))
     return lines
+
+
+def shards_to_update(config: TrainConfig) -> list[str]:
+    """Return what a run must find up to date. One that has begun keeps the versions that it has."""
+    if not _has_begun(config):
+        return patterns_of(config)
+    return [source.url(source.hold) for source in RunData(config.output).without_version(config)]
+
+
+def _update_together(config: TrainConfig, ranks: Ranks, attempt: Attempt) -> None:
+    """The first rank updates the shards. All meet every second, so that a long export is not taken for a hang."""
+    with closing(updating(on_first_rank(partial(shards_to_update, config), ranks.control))) as steps:
+
+        def step() -> bool:
+            is_working = next(steps, False)
+            if is_working and attempt.stop.is_asked():
+                raise Interrupted("stopped while its shards were updated; run again to resume")
+            return is_working
+
+        while on_first_rank(step, ranks.control):
+            attempt.watch.mark("updating the shards")
 
 
 def _has_begun(config: TrainConfig) -> bool:
@@ -166,6 +189,7 @@ def _holding_data(config: TrainConfig, ranks: Ranks, attempt: Attempt) -> Iterat
             raise DataError(str(error)) from error
 
     try:
+        _update_together(config, ranks, attempt)
         on_first_rank(hold, ranks.control)
         yield
     except Exception as error:

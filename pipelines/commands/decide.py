@@ -62,16 +62,17 @@ from pipelines.export.shards.layout import LAYOUTS
 from pipelines.export.shards.video_format import CODECS, QUALITIES
 from pipelines.export.shards.write import export
 from pipelines.job.status.live import read_live
+from pipelines.report.following import following
 from pipelines.report.page import write_report
 
 
 def plainly(command: Callable[..., None]) -> Callable[..., None]:
-    """Turn what a person can mend into one line on stderr and exit code 2."""
+    """Turn what a person can mend into one line on stderr and exit code 2. After a change, renew report.html."""
 
     @wraps(command)
     def run(*args: Any, **kwargs: Any) -> None:
         try:
-            with _finding_damage(kwargs.get("dataset")):
+            with _finding_damage(kwargs.get("dataset")), following():
                 command(*args, **kwargs)
         except (RulesError, DatasetError, SchemaError) as error:
             click.echo(f"error: {error}", err=True)
@@ -245,6 +246,15 @@ def _column_names(_context: click.Context, _option: click.Parameter, text: str |
     return [name.strip() for name in text.split(",") if name.strip() not in ("", "none")]
 
 
+def _warn_if_outdated(dataset: Dataset, name: str) -> None:
+    if _is_outdated(dataset, name):
+        click.echo(
+            f"warning: the dataset has other clips or scores than when decision {name!r} was made; this exports what "
+            "was decided then. Run `clipmill decide` again to update it",
+            err=True,
+        )
+
+
 @click.command("export", cls=ExportCommand)
 @click.argument("dataset")
 @click.option("--decision", "name", default="default", show_default=True, help="Export the clips that it keeps.")
@@ -283,6 +293,8 @@ def _column_names(_context: click.Context, _option: click.Parameter, text: str |
     "[default: as in the existing export]",
 )
 @click.option("--renew", is_flag=True, help="Give an existing export the keys, paths and clips of a new one.")
+@click.option("--check", is_flag=True, help="Only compare the shards with the decision; exit code 1 if they differ.")
+@click.option("--update", is_flag=True, help="Export only if they differ, in their format. A new run does this itself.")
 @click.option("--versions", is_flag=True, help="Only list the versions of the shards, their sizes and who holds them.")
 @click.option("--keep", metavar="NAME", help="Only keep the existing shards as a version with this name.")
 @click.option("--release", metavar="NAME", help="Only end this hold, and delete the shards that nobody else holds.")
@@ -293,7 +305,7 @@ def export_command(
     dataset: str, name: str, shard_size: str, shard_clips: int, verify: bool, layout: str = "auto",
     address: str | None = None, codec: str | None = None, fps: int | None = None, header_crop: bool | None = None,
     quality: str | None = None, versions: bool = False, keep: str | None = None, release: str | None = None,
-    **for_trainer: Any,
+    check: bool = False, update: bool = False, **for_trainer: Any,
 ) -> None:  # fmt: skip
     """Write the WebDataset shards of a decision to DATASET/shards/NAME. Clips are copied, unless they are rotated,
     anamorphic or HDR, `crop: auto` repairs them, or --codec, --size or --fps asks for one format.
@@ -309,6 +321,11 @@ def export_command(
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--shard-size") from None
     where = Dataset(dataset)
+    if check or update:
+        _versions.check_or_update(where, name, address, writes=update)
+        if saved_name(where, name):
+            _warn_if_outdated(where, name)
+        return
     if versions or keep is not None or release is not None:
         _versions.run(where, name, keep, release, verify)
         return
@@ -317,12 +334,7 @@ def export_command(
     context.with_resource(in_parts(address))
     if not to_trainer:
         context.with_resource(as_listed())
-    if _is_outdated(where, name):
-        click.echo(
-            f"warning: the dataset has other clips or scores than when decision {name!r} was made; this exports what "
-            "was decided then. Run `clipmill decide` again to update it",
-            err=True,
-        )
+    _warn_if_outdated(where, name)
     _warn_if_incomplete(where)
     click.echo(_taken_decision(where, name))
     if to_trainer:

@@ -41,6 +41,7 @@ from pipelines.dashboard.run.folder import datasets_of
 from pipelines.dashboard.run.routes import Controls, run_routes
 from pipelines.dashboard.shards.routes import shards_routes
 from pipelines.dashboard.statistics.statistics_page import read_statistics, show_edges, show_statistics
+from pipelines.report.following import Follower
 
 _PATIENCE_S = 120.0  # opening ten million clips takes a while; the page waits
 _DRAWING_S = 3.0
@@ -85,6 +86,9 @@ def attach(
     app.include_router(shards_routes(registry, runs, link, home, train_link), prefix=base)
     app.include_router(run_routes(runs, registry, link, home, run_controls), prefix=base)
     _pages(registry, runs, link, home)
+    reports = Follower(lambda changed: any(each.dataset.storage.uri == changed.storage.uri for each in registry))
+    pages.on_startup(reports.open)
+    pages.on_shutdown(reports.close)
     pages.on_page_exception(lambda error: _broken(error, link))
     ui.run_with(
         app,

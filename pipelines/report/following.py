@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
+from curation.dataset.column_reader import SchemaError
 from curation.dataset.made_from import made_from, why_stale
 from curation.rules.rules import DECISION_NAME, RulesError
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -54,7 +55,7 @@ def follow(dataset: Dataset) -> None:
 def _rewrite(dataset: Dataset, name: str) -> bool:
     from pipelines.report.page import write_report  # most commands need neither templates nor figures
 
-    with suppress(DatasetError, RulesError):  # its decision is gone, or a set that it names
+    with suppress(DatasetError, RulesError, SchemaError):  # its decision is gone, or something that it reads
         if read_decision(dataset, name)["clips"]["candidates"] <= _MOST_CLIPS:
             write_report(dataset, name)
             return True

@@ -228,10 +228,8 @@ def _write(
     done.there, done.written = len(here), len(present - here)
     done.captions_restored = sum("caption" in record.files[name] and out.text(f"{name}.txt") is None for name in here)
     done.captions_kept = out.storage.each(caption, present).count(False)
-    recaptioned = {
-        name for name in here & before.keys() if before[name].get("caption") != record.files[name].get("caption")
-    }
-    _delete_cached(out, leaving | plan.deleted.keys() | recaptioned)
+    unchanged = {name for name in here if before.get(name, {}).get("caption") == record.files[name].get("caption")}
+    _delete_cached(out, leaving | plan.deleted.keys() | (present - unchanged))
     _save(out, record)
     in_use = {(clip_id_of(name), text) for name, text in out.captions(sorted(present)).items()}
     done.removed = len(leaving.intersection(out.clips({name.partition("/")[0] for name in leaving})))

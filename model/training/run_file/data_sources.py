@@ -98,7 +98,7 @@ def redirected_data(data: DataConfig, hold_of: HoldOf = DataSource.current_hold)
 
 def _redirected_set(shards: ShardSet, hold_of: HoldOf) -> ShardSet:
     if shards.shards and (decision := DECISION_FILE.fullmatch(shards.only)):
-        source, rest = _parsed(shards.shards[0])
+        source, rest = source_of(shards.shards[0])
         if source is None or rest or len(shards.shards) > 1 or _real(source.dataset) != _real(decision[1] or "."):
             raise DataError(f"data.only: {shards.only} is a decision, so `shards` must be one export of its dataset")
         source = source._replace(decision=decision[2])
@@ -107,13 +107,13 @@ def _redirected_set(shards: ShardSet, hold_of: HoldOf) -> ShardSet:
     for given in shards.shards:
         expanded, moved = list(expand_braces(given)), []
         for pattern in expanded:
-            source, rest = _parsed(pattern)
+            source, rest = source_of(pattern)
             moved.append(source.url(hold_of(source)) + rest if source and hold_of(source) else pattern)
         patterns += [given] if moved == expanded else moved
     return replace(shards, shards=tuple(patterns))
 
 
-def _parsed(pattern: str) -> tuple[DataSource | None, str]:
+def source_of(pattern: str) -> tuple[DataSource | None, str]:
     """Return the export that a pattern is in, if any, and the rest of the pattern."""
     path = local_path(pattern)
     match = _PATTERN.fullmatch(pattern if path is None else os.path.abspath(path)) or _PATTERN.fullmatch(_real(pattern))

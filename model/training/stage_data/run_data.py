@@ -16,7 +16,8 @@ from itertools import takewhile
 from typing import Any, NamedTuple
 
 from curation.dataset.copies import LATENTS_CHANGED
-from curation.dataset.shard_listing import VersionError, inside
+from curation.dataset.made_from import UNFINISHED, UNRECORDED, why_export_is_stale
+from curation.dataset.shard_listing import VersionError
 from curation.dataset.versions import Hold, Versions
 from curation.fetch.input_policy import from_environment
 from curation.stored_records import parse_record
@@ -41,6 +42,7 @@ EARLIER_VERSIONS = "data.earlier_versions"
 _UPDATE = (
     "`clipmill train update RUN.yaml` moves the stopped run to the newest version, and keeps its optimizer's state"
 )
+_NO_CHANGE = (UNFINISHED, UNRECORDED)
 _STORE_POLL_S, _NEWER_POLL_S = 5.0, 600.0
 
 
@@ -153,6 +155,10 @@ class RunData:
         pin = self._pin_of(source)
         return None if pin is None else self._find_version(source, pin.version)
 
+    def without_version(self, config: TrainConfig) -> list[DataSource]:
+        """Return the exports that were added to the run since it began. A run that has recorded none has none."""
+        return [source for source in sources_of(config) if self.pins and self._pin_of(source) is None]
+
     def _version_names(self, sources: Iterable[DataSource]) -> list[str]:
         return sorted({f"{source.export}@{self.pins[source].version}" for source in sources})
 
@@ -182,7 +188,7 @@ class RunData:
 
     def _hold_current(self, source: DataSource) -> None:
         version = source.current_version()
-        if version is not None and (source.hold or _has_only_listed_tars(source)):
+        if version is not None and (source.hold or source.versions.has_only_listed_tars()):
             self._take(source, version, source.current_hold())
         elif source.versions.storage.exists(source.versions.folder(source.hold)):
             if version is None and from_environment():  # a service's queue has chosen this moment, and no person
@@ -245,7 +251,7 @@ class RunData:
 
 
 class DataWatch:
-    """Notices a removal from a run's versions, and newer versions. Make it before the data is opened."""
+    """Notices a removal from a run's versions, newer versions and edits. Make it before the data is opened."""
 
     def __init__(self, run: RunData, config: TrainConfig) -> None:
         self._pins = {source: run.pins[source] for source in sources_of(config) if source in run.pins}
@@ -294,6 +300,9 @@ class DataWatch:
                         "%s has a newer version, %s; the run stays on %s. %s", source, newest, pin.version, _UPDATE
                     )
                     del self._pins[source]
+                elif not source.hold and (why := why_export_is_stale(source.versions)) not in ("", *_NO_CHANGE):
+                    log.warning("%s: %s; the run stays on version %s. %s", source, why, pin.version, _UPDATE)
+                    del self._pins[source]
 
 
 def _last_removal(latents: str) -> bytes:
@@ -330,17 +339,6 @@ def _is_gone(source: DataSource) -> bool:
 
 def _validation_fraction(source: DataSource, hold: str) -> float:
     return float(source.versions.listing(hold).get("validation", {}).get("validation_fraction", 0.0))
-
-
-def _has_only_listed_tars(source: DataSource) -> bool:
-    """Somebody who adds, deletes or repacks a tar in an export wants to train on what is there."""
-    versions = source.versions
-    for split, index in versions.listing().items():
-        stamps = versions.storage.stamps(inside(versions.export, split))
-        sizes = {name: size for name, (size, *_) in stamps.items() if name.endswith(".tar")}
-        if sizes != {entry["url"]: entry["filesize"] for entry in index["shardlist"]}:
-            return False
-    return True
 
 
 def _without_validation(config: TrainConfig) -> TrainConfig:

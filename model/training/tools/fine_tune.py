@@ -29,6 +29,7 @@ from model.training.family import Family, FineTuning, family_class
 from model.training.run_file.config import AUTO, FAMILIES, DataConfig, Expert, StageConfig, Task, TrainConfig
 from model.training.run_file.config_file import _MOST_FRAME_BUCKETS, ConfigError, parse_config
 from model.training.run_file.data_sources import redirected_data
+from model.training.stage_data.updates import update_shards
 from model.training.tools.recipe import (
     _PARTS,
     Recipe,
@@ -71,7 +72,7 @@ def fine_tune(
     dataset: str, start: str, *, decision: str | None = None, all_weights: bool = False,
     photos: Sequence[str] | None = None, task: str | None = None, prompts: Sequence[str] | None = None,
     images: Sequence[str] = (), lora: Sequence[str] = (), expert: str | None = None, rank: int | None = None,
-    fp8: bool | None = None, **keys: Any,
+    fp8: bool | None = None, update: bool = True, **keys: Any,
 ) -> Recipe:  # fmt: skip
     """Return the run file. What is None is as the LoRA to start from was trained, or else fitted to the clips.
 
@@ -84,6 +85,7 @@ def fine_tune(
         prompts, images: for validation videos.
         lora: a LoRA to start from, or one for each expert.
         expert: train only this one, of a model that has two.
+        update: as in `recipe`.
         keys: of each stage, such as `steps` and `trigger_word`.
 
     Raises:
@@ -104,7 +106,7 @@ def fine_tune(
     if decision is None and _has_only_photos(dataset):
         name, exports, photos = "", [], [dataset, *photos]
     else:
-        name, to_export = _decision_and_missing(dataset, decision)
+        name, to_export = _decision_and_missing(dataset, decision, update=update)
         exports = [f"{dataset.rstrip('/')}/shards/{name}"]
 
     family, usual = _recognized(start)
@@ -195,7 +197,7 @@ def _has_only_photos(folder: str) -> bool:
     return False
 
 
-def _decision_and_missing(dataset: str, decision: str | None) -> tuple[str, list[str]]:
+def _decision_and_missing(dataset: str, decision: str | None, *, update: bool) -> tuple[str, list[str]]:
     """Return the name of the decision, and the commands that its export still needs."""
     storage = Storage(dataset)
     records = _decisions(storage)
@@ -206,6 +208,8 @@ def _decision_and_missing(dataset: str, decision: str | None) -> tuple[str, list
     name = decision or _decision_for(_PARTS[0], records, "")
     if name not in records:
         raise ConfigError(f"{dataset} has no decision {name!r}; there are: {', '.join(records)}")
+    if update:
+        update_shards([storage.url(f"shards/{name}")])
     return name, _missing(storage, dataset, name, records)
 
 

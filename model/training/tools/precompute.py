@@ -60,6 +60,7 @@ from model.training.run_file.data_sources import redirected
 from model.training.stage_data.latents_check import AUTOENCODER
 from model.training.stage_data.samples import StageData, stage_data
 from model.training.stage_data.stage_shards import held_out_shards
+from model.training.stage_data.updates import patterns_of, update_shards
 from model.training.step.encoding import frozen
 
 log = logging.getLogger("clipmill.train")
@@ -105,7 +106,9 @@ def precompute(config: TrainConfig, stage_name: str | None, output: str, *, rank
         ConfigError: no such stage, or the folder holds something else.
         DataError: a shard cannot be read.
     """
-    config = redirected(_without_cache(config, output))
+    config = _without_cache(config, output)
+    update_shards(patterns_of(config))
+    config = redirected(config)
     stage = config.stages[0] if stage_name is None else stage_called(config, stage_name)
     device = default_device(rank % max(1, torch.cuda.device_count()))
     model = starting_point(config, stage, None)

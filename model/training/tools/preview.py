@@ -24,8 +24,10 @@ from model.data.shards import MEDIA, member_of
 from model.training._checks import checked_data
 from model.training.family import Family, starting_point
 from model.training.reports.metrics import with_progress
+from model.training.run import shards_to_update
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import ConfigError
+from model.training.stage_data.updates import update_shards
 from model.training.validation import psnr
 
 _LOSSLESS_UP_TO_PX = 256 * 256  # larger frames are JPEGs, or a page would have hundreds of megabytes
@@ -38,6 +40,7 @@ def preview(config: TrainConfig, output: Path, *, samples: int) -> Path:
     Raises:
         ConfigError, DataError: as `validate`.
     """
+    update_shards(shards_to_update(config))
     previous: Family | None = None
     stages: list[dict[str, Any]] = []
     for stage in config.stages:

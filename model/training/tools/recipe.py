@@ -29,6 +29,7 @@ from model.training.run_file.data_sources import redirected, redirected_data
 from model.training.run_file.presets import DOCS, preset
 from model.training.stage_data.samples import stage_data, wanted_of
 from model.training.stage_data.stage_shards import held_out_shards
+from model.training.stage_data.updates import update_shards
 
 _ENOUGH = 0.9  # of the clips are to suit a stage; else it is fitted to them
 _SIZE_MULTIPLE, _TINY_SIZE_MULTIPLE = 64, 4
@@ -101,13 +102,16 @@ class Recipe:
     has_samples: bool = False
 
 
-def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool = False, output: str = "") -> Recipe:
+def recipe(
+    dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool = False, output: str = "", update: bool = True
+) -> Recipe:
     """The run file for a dataset.
 
     Args:
         decisions: by stage (I, II, III), those that are not to be looked for.
         mini: for simple videos with short captions, which it can really learn; it implies `tiny`.
         output: in place of a folder in `runs/`.
+        update: bring the exports that it reads up to date. Without it, that is left to the run.
 
     Raises:
         ConfigError: no dataset, or no such decision.
@@ -134,6 +138,8 @@ def recipe(dataset: str, decisions: Mapping[str, str], *, tiny: bool, mini: bool
         if mini and name not in records:  # its few clips need no further filters
             name = earlier
         data: dict[str, Any] = {"shards": [f"{top}/shards/{name}"]}
+        if update and name in records:
+            update_shards(data["shards"])
         missing, note = _missing(storage, dataset, name, records), f"stage {part.title}: {_with_clips(name, records)}"
         if not missing:
             exports.append(name)

@@ -24,10 +24,11 @@ from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.held_out import read_held_out, spread_over
 from model.training.reports.metrics import peak_tflops, with_progress
 from model.training.reports.weights_and_biases import check_wandb
-from model.training.run import NO_HELD_OUT_LOSS
+from model.training.run import NO_HELD_OUT_LOSS, shards_to_update
 from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.run_file.config_file import ConfigError, check_ranks
 from model.training.stage_data.samples import StageData
+from model.training.stage_data.updates import update_shards
 from model.training.step.layout import H100_TFLOPS, Hardware, even_nodes
 from model.training.tools.resources import disk_bytes, disk_line, host_line, space_warning
 from model.training.validation import clips_to_sample, own_samples, read_to_sample
@@ -56,6 +57,7 @@ def validate(
         ConfigError, DataError: the first thing that is not.
     """
     check_wandb(config)
+    update_shards(shards_to_update(config))
     hardware = described_hardware(config, ranks, memory_gib, nodes, cores)
     free = hardware.memory
     previous: Family | None = None

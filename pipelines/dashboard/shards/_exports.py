@@ -1,5 +1,6 @@
 """Each export of a dataset with its versions, and whether it is behind its decision."""
 
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
@@ -76,7 +77,8 @@ def _state(dataset: Dataset, versions: Versions, record: dict[str, Any] | None) 
         return "unfinished", "It is being written, or was interrupted. Writing it again resumes it."
     if why and record["clips"]["candidates"] <= _COMPARED_UP_TO:
         state = digest(made_from(dataset.storage, versions.name), versions.newest())
-        why = _why_shards_differ(dataset.storage.uri, versions.name, state)
+        with suppress(DatasetError):  # some of the decision's clips are gone, which its notice says
+            why = _why_shards_differ(dataset.storage.uri, versions.name, state)
     if why:
         return "behind", f"{why[0].upper()}{why[1:]}."
     failed = sum(index.get("errors", 0) for index in versions.listing().values())

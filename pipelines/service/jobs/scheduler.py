@@ -5,6 +5,7 @@ import time
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 from curation.cluster.connection import KEPT
 from curation.fetch.input_policy import VARIABLE, InputPolicy
@@ -157,8 +158,10 @@ class Scheduler:
         self._ray.submit(spec, id=record.ray_id, installed=self._installed, environment=limits, scoring=scoring)
 
     def _submit_run(self, record: Record) -> None:
+        root, records = self._store.root, self._store.records
+        own = tuple(root.url(job) for job in record.reads if job in records and records[job].owner == record.owner)
         environment = {
-            VARIABLE: run_policy(self._policy, self._store.root).dumps(),
+            VARIABLE: replace(run_policy(self._policy, root), writable=own).dumps(),
             # One launch for all attempts, so that each takes the output from ranks that have outlived their driver.
             "CLIPMILL_RUN_ID": f"{record.epoch}-{len(record.history)}",
         }

@@ -13,8 +13,11 @@ import yaml
 from playwright.sync_api import Browser, BrowserContext, Page, expect
 
 import clipmill
+from curation.dataset.made_from import made_from
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.report.following import reported
+from pipelines.report.page import write_report
 from tests.pipelines.dashboard.pages import (
     WAIT_MS,
     exported,
@@ -135,6 +138,33 @@ def test_a_decision_is_saved_and_is_there_after_a_reload(page: Page, server: str
     exported(page, saved["clips"]["kept"])
     index = json.loads((root / "shards/mine/index.json").read_text())
     assert index["clips"] == saved["clips"]["kept"]
+
+
+def test_the_report_follows_a_saved_decision_and_shards_warns_until_then(page: Page, server: str, root: Path) -> None:
+    decide(str(root), {"motion.coarse": {"drop_lowest": "50%"}}, "reported")
+    write_report(str(root), "reported")
+    try:
+        opened(page, server, "?decision=reported")
+        unfold(page)
+        page.get_by_label("text_area at most").fill("0.02")
+        page.wait_for_function("() => decodeURIComponent(location.search).includes('0.02')", timeout=WAIT_MS)
+        unsaved = page.url.partition("?")[2]
+        page.get_by_role("link", name="Shards", exact=True).click()
+        expect(page.get_by_role("alert")).to_contain_text("not saved")
+        opened(page, server, f"?{unsaved}")
+        page.get_by_role("button", name="Save as").click()
+        page.get_by_label("Name", exact=True).fill("reported")
+        page.get_by_role("button", name="Save", exact=True).click()
+        page.get_by_role("button", name="Replace").click()
+        expect(page.get_by_text("saved reported:")).to_be_visible()
+        kept = read_decision(Dataset(root), "reported")["clips"]["kept"]
+        while reported(Dataset(root))[1] != made_from(Dataset(root).storage, "reported"):
+            page.wait_for_timeout(100)
+        page.set_content((root / "report.html").read_text())
+        expect(page.locator(".facts .main b").first).to_have_text(str(kept))
+    finally:
+        for name in ("decisions/reported.yaml", "decisions/reported.parquet", "report.html"):
+            (root / name).unlink()
 
 
 @pytest.mark.long

@@ -5,11 +5,13 @@ import shutil
 import time
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 import yaml
 from click.testing import CliRunner
 
+import clipmill
 from curation.dataset.versions import Hold, Versions
 from curation.fetch.input_policy import VARIABLE, InputPolicy
 from curation.storage.storage import Storage
@@ -18,6 +20,7 @@ from pipelines.job.cluster.ray_jobs import Reservation
 from pipelines.service.client import Client
 from pipelines.service.training.runs import run_policy
 from tests.pipelines.fake_ray import FakeRay
+from tests.pipelines.job.kill_points import files
 from tests.pipelines.service.stepped_service import LOCAL, Service, exported_job, refused
 
 RUN = {
@@ -226,6 +229,22 @@ def test_a_run_whose_turn_comes_during_an_export_does_not_train_on_it(service: S
     monkeypatch.setenv(VARIABLE, InputPolicy((str(service.folder),)).dumps())
     with pytest.raises(DataError, match="is being written"):
         RunData(config.output).hold(config)
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_a_run_may_update_only_its_owners_shards_and_a_check_updates_none(service: Service, is_own: bool) -> None:
+    corpus = service.folder / "data/corpus"
+    clipmill.open(corpus, "default")[:1].drop()
+    before = files(corpus / "shards")
+    assert service.http.get("/api/jobs/corpus/recipe", params={"size": "tiny"}).status_code == 200
+    assert submit(service).status_code == 201
+    assert files(corpus / "shards") == before
+    if not is_own:
+        service.jobs._store.write(service.jobs.get("corpus").record.but(owner="somebody else"))
+    with mock.patch.object(service.ray, "submit_run") as submitted:
+        service.jobs.tick()
+    policy = json.loads(submitted.call_args.kwargs["environment"][VARIABLE])
+    assert policy["writable"] == ([str(corpus)] if is_own else [])
 
 
 def test_a_run_gets_the_gpus_that_a_job_can_give_up(service: Service) -> None:

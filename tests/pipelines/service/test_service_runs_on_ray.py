@@ -11,6 +11,7 @@ from unittest import mock
 import pytest
 import yaml
 
+import clipmill
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.service_rig import Rig
 from tests.pipelines.service.stepped_service import Service, exported_job
@@ -32,13 +33,16 @@ def step_of(rig: Rig, run: str) -> int:
 
 
 def test_a_run_saves_when_stopped_and_outlives_the_service_and_the_head(tmp_path: Path) -> None:
-    exported_job(Service(tmp_path, FakeRay()))
+    kept = clipmill.open(exported_job(Service(tmp_path, FakeRay())), "default")
+    kept[:1].drop()  # after the export, which the run must bring up to date
     changes = ["stages.0.steps=100000", "saving={every: 100000, every_minutes: 0, validate_every: 0}"]
     changes.append("compute={precision: fp32, checkpointing: none}")
     with mock.patch.dict(os.environ), Rig(tmp_path, tmp_path / "films") as rig:
         rig.client.submit_run(yaml.safe_dump(RUN), changes=changes)
         wait_until(rig, "first", lambda: step_of(rig, "first") >= 3)
         assert rig.state("first") == "running"
+        trained_on = (tmp_path / "data/first/01-images/clips.txt").read_text().split()[::2]
+        assert sorted(trained_on) == sorted(clip.clip_id for clip in kept)
         rig.client.cancel("first")
         assert rig.wait("first") == "cancelled"
         saved = step_of(rig, "first")

@@ -1,7 +1,7 @@
 """Any sequence of jobs, edits, merges, removals and kills delivers the frames, crops and captions that were decided.
 
 The datasets `p` and `q` take different spans of video 0, and have one more video each. `all` is merged from them.
-A feature that changes a dataset belongs here as a rule.
+After each step, whatever counts as current has just those. A feature that changes a dataset belongs here as a rule.
 """
 
 import os
@@ -18,9 +18,17 @@ import pyarrow.parquet as pq
 import pytest
 from hypothesis import HealthCheck, Phase
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+    initialize,
+    invariant,
+    precondition,
+    rule,
+    run_state_machine_as_test,
+)
 
 import clipmill
+from curation.dataset.made_from import why_export_is_stale, why_stale
 from curation.dataset.shard_listing import SPLITS
 from curation.dataset.versions import Hold, Versions
 from model.data.held import list_held
@@ -37,9 +45,12 @@ from pipelines.choices.by_clip import manual_choices
 from pipelines.choices.review.marks import settle_mark
 from pipelines.choices.writes import write_set
 from pipelines.export.shards.named_versions import keep_version, release_version
+from pipelines.export.shards.update import update, why_shards_differ
 from pipelines.export.shards.write import export
 from pipelines.search.examples import answers, set_answers
-from pipelines.trainers.run import Order, export_for
+from pipelines.trainers.formats.all import TRAINERS
+from pipelines.trainers.run import Order, export_for, preview
+from pipelines.trainers.write import open_folder
 from tests.examples import examples
 from tests.pipelines.export.damage import HARMS, harm
 from tests.pipelines.job.in_process import in_process
@@ -193,6 +204,9 @@ class Sequences(RuleBasedStateMachine):
         self.choose(data, "drop")
         self.find_overlays("p")
         self.hold_version(data.draw(st.sampled_from(["p", "all"])), data.draw(st.booleans()))
+        for name in self.oracles:  # results that the following steps can make stale
+            self.export_shards(name)
+        self.export_folder(data.draw(st.sampled_from(list(self.oracles))))
 
     @precondition(editable)
     @rule(data=st.data(), field=st.sampled_from(["caption", "no caption", "tag", "crop", "answer"]))
@@ -501,6 +515,33 @@ class Sequences(RuleBasedStateMachine):
             assert self.sides.setdefault(frames[0][0], side) == side, "a video is on one side, everywhere and always"
         self.check_versions(name)
 
+    def delivered(self, name):
+        samples = in_tars(self.path(name) / "shards/default")
+        return sorted((sample[1:4] for sample in samples), key=lambda each: each[0])
+
+    @rule(name=st.sampled_from(["p", "q", "all"]))
+    def start_a_run(self, name):
+        if name in self.usable() and (self.path(name) / "shards/default").exists():
+            update(Dataset(self.path(name)), "default")
+            assert not why_export_is_stale(self.versions(name))
+            assert self.delivered(name) == self.expected(name)
+            self.check_versions(name)
+
+    @invariant()
+    def nothing_stale_counts_as_current(self):
+        for name in self.usable():
+            dataset, expected = Dataset(self.path(name)), self.expected(name)
+            if not why_shards_differ(dataset, "default"):
+                assert self.delivered(name) == expected
+            for side in SPLITS:
+                folder, kept = self.root / f"export-{name}-{side}", clipmill.open(self.path(name), "default")
+                if folder.exists() and len(kept.split(side)):
+                    now = preview(dataset, Order("folder", split=side), folder).made_from
+                    if not why_stale(open_folder(folder, TRAINERS["folder"], None).made_from, now):
+                        found = list(in_folder(folder))
+                        assert len(found) == len(kept.split(side))
+                        assert all(each in expected for each in found)
+
     def versions(self, name):
         return Versions(Dataset(self.path(name)).storage, "default")
 
@@ -582,6 +623,7 @@ class Sequences(RuleBasedStateMachine):
             self.merge(None)
         for name in self.oracles:
             self.check(name)
+            self.start_a_run(name)
             self.export_shards(name)
             if name == "all" or any(self.root.glob(f"export-{name}-*")):
                 self.export_folder(name)
