@@ -38,7 +38,7 @@ _TRANSPOSITIONS = {
 """By EXIF's orientation. Pillow's `exif_transpose` writes all tags again, and fails for those of an unusual type."""
 _TURNED_ORIENTATIONS = (5, 6, 7, 8)  # by a quarter turn
 _OF_DAMAGED_IMAGES = (OSError, ValueError, SyntaxError, TypeError, struct.error)  # Pillow raises all of these
-_MOST_PIXELS = 120_000_000  # a phone's 108 megapixels are below, and take 1.3 GB to read
+_MOST_PIXELS = 120_000_000  # a phone's 108 megapixels are below, and take about 1.5 GB to read
 _MOST_ASPECT = 32  # of the long side to the short one; a panorama has up to 10
 _WITHOUT_PROBE = {
     "codec_whitelist": "none"

@@ -32,7 +32,7 @@ from pipelines.commands.curate import (
 )
 from pipelines.job.cluster.ray_jobs import DEFAULT_ADDRESS, RayJob, RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.service.client import Client, ServiceError
-from pipelines.spec import SpecError
+from pipelines.spec import Spec, SpecError
 from pipelines.spec.changes import Scoring, named_scorers
 from pipelines.spec.changes import resolve as resolve_dataset
 from pipelines.spec.presets import with_preset
@@ -116,7 +116,7 @@ def submit(
             else:
                 scorers = tuple(named_scorers(changes))
                 asked = resolve(spec, output, changes, scorers, add=add, preset=preset, partition=partition)
-                with_preset(asked, note)  # only for its notes: the cluster, which sees the dataset, adds the rules
+                _note_skipped_rules(asked)
             jobs = _ray_jobs(address)
             _once_started(jobs.list)
             job = jobs.submit(asked, installed=installed, scoring=scoring, add=add)
@@ -134,7 +134,7 @@ def submit(
             job = _once_started(lambda: service.add(str(output), [local_uri(spec)]))
         else:
             asked = resolve(spec, output, changes, preset=preset, partition=partition)
-            with_preset(asked, note)
+            _note_skipped_rules(asked)
             job = _once_started(lambda: service.submit(asked))
         click.echo(job)
         if wait:
@@ -230,6 +230,12 @@ def resume(
             click.echo("The queue moves again.")
         else:
             click.echo(f"{job} {Client(address).resume(job, retry_failed, changes)['state']}")
+
+
+def _note_skipped_rules(spec: Spec) -> None:
+    """Only of a preset that is named. The cluster adds the rules, since it alone sees the dataset."""
+    if spec.decision.preset != "auto":
+        with_preset(spec, note)
 
 
 def _run_file(path: str) -> str | None:

@@ -42,7 +42,7 @@ from pipelines.catalog.decisions._parts import write_unsaved as write_unsaved
 from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.scores.by_part import Scores
-from pipelines.catalog.scores.score_table import text
+from pipelines.catalog.scores.score_table import read_parquet
 from pipelines.catalog.tables.spill import local_file
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.verdicts import decide as decisions
@@ -116,7 +116,7 @@ def record_and_parts(dataset: Dataset, name: str) -> tuple[dict[str, Any], list[
 def parts_in_sql(parts: Sequence[DecisionPart], folder: str) -> str:
     """Return what a query writes after FROM to read these rows. Those on an object store are copied into `folder`."""
     paths = (local_file(Dataset(part.root), part.file, folder) for part in parts)
-    return f"read_parquet([{', '.join(map(text, paths))}])"
+    return read_parquet(paths)
 
 
 @contextmanager

@@ -74,7 +74,7 @@ class RunFolder:
     @cached_property
     def config(self) -> dict[str, Any]:
         """The run file with every default; empty before the run has started."""
-        names: tuple[str, ...] = _RUN_FILES
+        names = _RUN_FILES
         with suppress(FileNotFoundError):  # the service has accepted changes, with which the trainer has yet to start
             if self._is_as_asked and self.storage.exists("service.json"):
                 names = tuple(sorted(names, key=self.storage.modified_at, reverse=True))
@@ -116,10 +116,7 @@ class RunFolder:
     def notices(self, stage: Stage) -> list[str]:
         """Return what the stage's log has warned of."""
         with suppress(FileNotFoundError):
-            text = self.storage.read(f"{stage.folder}/{NOTICES}").decode(errors="replace")
-            if around := self.storage.url().rpartition("/")[0]:  # the service's datasets lie there too
-                text = text.replace(f"{around}/", "")
-            lines = text.replace("replaced: sample ", "skipped the sample ").splitlines()
+            lines = self.storage.read(f"{stage.folder}/{NOTICES}").decode(errors="replace").splitlines()
             return [in_page_words(line.removeprefix(f"{stage.name}: ")) for line in lines]
         return []
 

@@ -126,7 +126,7 @@ def test_a_run_starts_from_a_downloaded_step_and_from_one_that_stays(user: User,
     with page.expect_download() as download:
         page.locator("#saved figure[data-step='2']").get_by_role("link").click()
     with tarfile.open(download.value.path()) as tar:
-        tar.extractall(tmp_path / "films")
+        tar.extractall(tmp_path / "films", filter="data")
     user.looks.at(page, "run")
 
     user.open_form()
