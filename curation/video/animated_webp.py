@@ -9,6 +9,7 @@ import av
 from PIL import Image, ImageSequence
 
 from curation.errors import CannotDecode
+from curation.plural import plural
 
 _MOST_PIXELS = 10**9  # of all frames, which are held in memory: 480 frames of 1080p
 _TICK_S = Fraction(1, 1000)
@@ -27,8 +28,8 @@ def _converted(path: str, *version: int) -> bytes:
     with Image.open(path, formats=["WEBP"]) as image, av.open(video, "w", format="nut") as out:
         frames = getattr(image, "n_frames", 1)
         if frames * image.width * image.height > _MOST_PIXELS:
-            said = f"an animated WebP of {frames} frames of {image.width}x{image.height}; save it as MP4 or WebM"
-            raise CannotDecode("too_large", f"{path}: {said}")
+            size = f"{plural(frames, 'frame')} of {image.width}x{image.height}"
+            raise CannotDecode("too_large", f"{path}: an animated WebP of {size}; save it as MP4 or WebM")
         stream = out.add_mux_stream("png", width=image.width, height=image.height, time_base=_TICK_S)
         at_ms = 0
         for frame in ImageSequence.Iterator(image):

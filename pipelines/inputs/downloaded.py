@@ -43,7 +43,7 @@ def opt_out_warnings(dataset: Dataset, decision: str) -> list[str]:
     if not videos:
         return []
     rules = f"{{extends: {decision}, {opt_out.COLUMN}: {{not_matches: '*', on_error: keep}}}}"
-    decide = f"clipmill decide {shlex.quote(str(dataset))} --rules rules.yaml --name {decision}"
+    decide = f"clipmill decide {shlex.quote(str(dataset))} --rules rules.yaml --name {shlex.quote(decision)}"
     return [
         f"the C2PA manifests or the servers of {counted(videos, 'video')} opt out of AI training or indexing, as "
         f"with X-Robots-Tag: noai (see the column {opt_out.COLUMN}). To drop their clips, write `{rules}` into "

@@ -140,7 +140,7 @@ def _roles_off(spec: Spec) -> list[str]:
     off = [role for role, name in spec.models.named().items() if name == "off" and role in PROFILES.get(profile, ())]
     if not off:
         return []
-    command = f"clipmill score {shlex.quote(spec.output)} --profile {profile}"
+    command = f"clipmill score {shlex.quote(spec.output)} --profile {shlex.quote(profile)}"
     return [f"turned off, and so not scored: {', '.join(off)}. To add them, run `{command}`"]
 
 

@@ -87,6 +87,7 @@ shards:
   quality: auto           # of the clips that an export encodes again
   header_crop: auto       # on: crop without encoding again; the cropped pixels stay in the files
   layout: auto            # append: new videos go into new shards, and the others are not written again
+  columns: null           # further columns for each sample's JSON, such as [uploader, "audio_*"]
 
 resources:
   cpus: null              # the most that the job may use; null: all of the machine, or its fair share of a cluster

@@ -59,7 +59,7 @@ def tier_lines(dataset: Dataset) -> list[str]:
         elif tier.decision:
             state = f"decision {tier.decision}"
         else:
-            state = f"save it: clipmill decide {shlex.quote(str(dataset))} --preset {tier.preset}"
+            state = "save it: " + shlex.join(["clipmill", "decide", str(dataset), "--preset", tier.preset])
         kept = f"{clip_count(tier.clips):>12}  {clock(tier.seconds):>8}"
         lines.append(f"  {tier.preset:<8}  for {tier.purpose}  {kept}  {state}")
     return ["Tiers:", *lines] if lines else []
@@ -88,6 +88,6 @@ def clean_preview(dataset: Dataset, decision: str) -> list[str]:
 
 def commands_for_preset(dataset: Dataset, decision: str, preset: str) -> str:
     """The commands that give a decision this preset's rules in place of its own, and bring its shards up to date."""
-    place = shlex.quote(str(dataset))
-    decide = f"clipmill decide {place} --preset {preset} --name {decision}"
-    return f"{decide} && clipmill export {place} --decision {decision}"
+    decide = shlex.join(["clipmill", "decide", str(dataset), "--preset", preset, "--name", decision])
+    export = shlex.join(["clipmill", "export", str(dataset), "--decision", decision])
+    return f"{decide} && {export}"

@@ -36,4 +36,4 @@ def test_only_folders_that_may_be_read_are_offered(tmp_path: Path) -> None:
 
 def test_a_preset_can_be_chosen_among_the_first_fields() -> None:
     (preset,) = (field for field in sections()[0][1] if field.path == "decision.preset")
-    assert (preset.kind, preset.default, preset.choices[:2]) == ("choice", "off", ("off", "clean"))
+    assert (preset.kind, preset.proposed, preset.choices[:3]) == ("choice", "clean", ("clean", "finetune", "none"))
