@@ -6,6 +6,7 @@ today's form as it is. So after a kill, or beside a reader, a step can only be a
 
 import json
 from contextlib import suppress
+from typing import Any
 
 import yaml
 
@@ -83,7 +84,7 @@ def _apply(step: Step, storage: Storage, data: bytes | None) -> bytes | None:
         return data
     is_yaml = step.file.endswith(".yaml")
     try:
-        record = {}
+        record: dict[str, Any] = {}
         if data is not None:
             record = read_yaml(data) if is_yaml else parse_record(dict, data, storage.url(step.file))
         migrated = step.migrate(record, Dataset(storage.root))

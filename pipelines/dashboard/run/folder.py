@@ -74,7 +74,7 @@ class RunFolder:
     @cached_property
     def config(self) -> dict[str, Any]:
         """The run file with every default; empty before the run has started."""
-        names = _RUN_FILES
+        names: tuple[str, ...] = _RUN_FILES
         with suppress(FileNotFoundError):  # the service has accepted changes, with which the trainer has yet to start
             if self._is_as_asked and self.storage.exists("service.json"):
                 names = tuple(sorted(names, key=self.storage.modified_at, reverse=True))

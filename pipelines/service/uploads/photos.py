@@ -95,12 +95,13 @@ def without_metadata(photo: bytes, most_px: int | None = None) -> tuple[bytes, s
             if most_px:
                 opened.thumbnail((most_px, most_px))
             image = ImageOps.exif_transpose(opened)
-        image.info = {key: value for key, value in image.info.items() if key in _LOOKS}
+        looks = {key: image.info[key] for key in _LOOKS if key in image.info}
         if not is_jpeg and image.mode not in _PNG_MODES:
             image = image.convert("RGB")
-            image.info = {}  # the profile is that of other channels
+            looks = {}  # the profile is that of other channels
+        image.info = {}
         kind, encoded = "jpeg" if is_jpeg else "png", io.BytesIO()
-        image.save(encoded, kind, quality=_JPEG_QUALITY, compress_level=1, **image.info)
+        image.save(encoded, kind, quality=_JPEG_QUALITY, compress_level=1, **looks)
     except (OSError, ValueError, SyntaxError, Image.DecompressionBombError):  # Pillow's errors of damaged files
         raise JobError(422, "it is no image that can be read") from None
     return encoded.getvalue(), f"image/{kind}"
