@@ -1,8 +1,14 @@
-"""An environment variable that holds for one block, for libraries that take a setting in no other way."""
+"""What the environment says about the user, and variables for libraries that take a setting in no other way."""
 
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
+
+
+def config_folder() -> Path:
+    """Return the folder of this user's own files of Clipmill. It may not exist yet."""
+    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "clipmill"
 
 
 @contextmanager

@@ -26,7 +26,7 @@ from pipelines.job.status.progress import Display, source_totals, total_failure
 from pipelines.job.status.summary import dropped_lines, failed_everywhere, failed_scores, nothing_kept_lines
 from pipelines.report.following import following
 from pipelines.spec import Spec, parse_spec
-from pipelines.spec.changes import adding_to, apply, resolve
+from pipelines.spec.changes import adding_to, allow_named_key, apply, resolve
 from pipelines.spec.presets import with_preset
 
 Place = str | os.PathLike[str]
@@ -83,6 +83,7 @@ def curate(
         if preset:
             data["decision"] = {**data.get("decision", {}), "preset": preset}
         job = with_preset(parse_spec(data, "curate"), warnings.warn)
+        allow_named_key(job, _assignments(spec), os.fspath(output) if add else None)
         job = job.with_input(retry_failed=True) if retry_failed else job
         return _run(partial(whole_job.curate, add=add), with_scorers(job, objects), address, progress)
 
@@ -105,6 +106,7 @@ def score(
     names, objects = _named(scorers)
     with job_locked(os.fspath(dataset)):
         job = resolve(os.fspath(dataset), tuple(_assignments({**changes, **({"scorers": names} if names else {})})))
+        allow_named_key(job, _assignments(changes), os.fspath(dataset))
         job = with_scorers(job, objects, only=names)
         return _run(partial(whole_job.score, decision=decision), job, address, progress)
 

@@ -22,7 +22,7 @@ from curation.fetch.location import local_uri
 from curation.weights.implementations import PROFILES
 from pipelines.commands.main import again
 from pipelines.spec import Spec, SpecError, parse_spec, read_yaml, read_yaml_text
-from pipelines.spec.changes import adding_to, apply
+from pipelines.spec.changes import adding_to, allow_named_key, apply, dataset_of
 from pipelines.spec.presets import with_preset
 
 if TYPE_CHECKING:
@@ -162,10 +162,11 @@ def resolve(
     if more and (specs := [each for each in named_inputs if each == "-" or each.endswith(_SPECS)]):
         raise SpecError(f"{specs[0]}: a spec takes no further arguments; list the inputs under its input.uris")
     uris = [local_uri(each) for each in named_inputs]
+    dataset = None  # whose job.yaml is read
     if what == "-":
         data, where = read_yaml_text(sys.stdin.buffer.read(), "standard input"), "standard input"
     elif what and what.endswith(_SPECS):
-        data, where = read_yaml(what), what
+        data, where, dataset = read_yaml(what), what, dataset_of(what)
     elif add:
         dataset = output or Spec.model_fields["output"].default
         data, where = adding_to(dataset, uris, scorers), f"{dataset}/job.yaml"
@@ -182,7 +183,9 @@ def resolve(
             apply(data, f"decision.preset={json.dumps(preset)}")
         if scorers and isinstance(named := data.get("scorers") or [], list):
             data["scorers"] = named + [each for each in scorers if each not in named]
-    return parse_spec(data, where)
+    spec = parse_spec(data, where)
+    allow_named_key(spec, changes, dataset)
+    return spec
 
 
 def note(line: str) -> None:

@@ -8,7 +8,7 @@ import click
 
 from pipelines.commands.curate import _scorer_option, lock_job, profile_option, refuse, run, with_profile
 from pipelines.spec import SpecError
-from pipelines.spec.changes import named_scorers, resolve
+from pipelines.spec.changes import allow_named_key, named_scorers, resolve
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
@@ -64,6 +64,7 @@ def command(
         spec = resolve(dataset, changes)
     except SpecError as error:
         refuse(str(error))
+    allow_named_key(spec, changes, dataset)
     from pipelines.api.whole_job import score
 
     run(spec, address, partial(score, decision=decision, scorers=named_scorers(changes), only=only))

@@ -33,7 +33,7 @@ from pipelines.commands.curate import (
 from pipelines.job.cluster.ray_jobs import DEFAULT_ADDRESS, RayJob, RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.service.client import Client, ServiceError
 from pipelines.spec import Spec, SpecError
-from pipelines.spec.changes import Scoring, named_scorers
+from pipelines.spec.changes import Scoring, allow_named_key, named_scorers
 from pipelines.spec.changes import resolve as resolve_dataset
 from pipelines.spec.presets import with_preset
 
@@ -113,6 +113,7 @@ def submit(
         if ray:
             if score:
                 asked = resolve_dataset(spec, changes)
+                allow_named_key(asked, changes, spec)
             else:
                 scorers = tuple(named_scorers(changes))
                 asked = resolve(spec, output, changes, scorers, add=add, preset=preset, partition=partition)

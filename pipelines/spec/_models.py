@@ -17,6 +17,7 @@ from curation.weights.implementations import IMPLEMENTATIONS, LOCAL_CAPTIONER, N
 from curation.weights.registry import Choice, choose
 from curation.weights.remote import HubWeights, LocalWeights, is_hub_name
 from curation.weights.retired import retired_implementation
+from pipelines.spec import chat_keys
 from pipelines.spec._fields import Fields
 from pipelines.spec.sections import Off, _Section
 from pipelines.spec.units import Seconds
@@ -83,6 +84,18 @@ class Chat(_Section):
         given = [self.base_url] if isinstance(self.base_url, str) else self.base_url
         return list(dict.fromkeys(url.rstrip("/") for url in given))
 
+    def key_pairs(self) -> set[str]:
+        return chat_keys.pairs(self.key, self.urls)
+
+    def _why_no_key(self) -> str | None:
+        if self.key is None:
+            return None
+        if refusal := chat_keys.refusal(self.key, self.urls):
+            return refusal
+        if not os.environ.get(self.key):
+            return f"the environment has no variable {self.key}; export it, or correct the name"
+        return None
+
     def chosen(self, choice: Choice, **kind: Any) -> Choice:
         """The choice of `chat` for a role with all that it needs to know. `kind`: keywords of its `Question`."""
         from curation.scorers.captions import (
@@ -92,12 +105,13 @@ class Chat(_Section):
             prompts,  # bring the decoders, which a spec alone does not need
         )
 
+        no_key = self._why_no_key()
         server = chat_api.ChatServer(
             base_url=self.urls[0],
             replicas=tuple(self.urls[1:]),
             model=self.model,
-            key=os.environ.get(self.key) if self.key else None,
-            key_name=self.key,
+            key=os.environ[self.key] if self.key and not no_key else None,
+            no_key=no_key,
             requests=chat.MOST_REQUESTS if self.requests == "auto" else self.requests,
             timeout_s=self.timeout,
             extra=self.extra,

@@ -1,21 +1,26 @@
 """Changes to a spec, as `--set KEY=VALUE` writes them; and what `clipmill score` makes of the spec of a dataset."""
 
+import os
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from curation import data_files
+from curation.dataset.parts import NAME as PARTS
+from curation.fetch.location import local_path
 from curation.rules.rules import RULE_KEYS
 from curation.storage.storage import Storage
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.migrations.run import read_migrated
+from pipelines.catalog.migrations.run import FORMAT_FILE, read_migrated
+from pipelines.spec import chat_keys
 from pipelines.spec._fields import fields_by_name
 from pipelines.spec._job import Spec
-from pipelines.spec._models import Models
+from pipelines.spec._models import Chat, Models
 from pipelines.spec._reading import SpecError, parse_spec, read_yaml_text
 
+_BESIDE_A_JOB = ("sources", "clips", PARTS, FORMAT_FILE)
 _SECTIONS = ("scores", "models", "resources", "scorers")
 
 
@@ -101,6 +106,44 @@ def roles_turned_off(spec: Spec) -> list[str]:
     if not is_rest_same or before.near_duplicates != spec.models.near_duplicates:
         return []
     return [role for role in theirs if role not in ours]
+
+
+def allow_named_key(spec: Spec, changes: Iterable[str], dataset: str | None) -> None:
+    """Let the spec's key go to its chat servers from now on, if it was the user who has named them.
+
+    Args:
+        dataset: whose `job.yaml` the spec is, but for these changes. None if all of the spec is the user's.
+    """
+    chat = spec.models.chat
+    if chat is None:
+        return
+    if dataset is None or _names_server_and_key(changes, chat) or _has_allowed_chat(dataset):
+        chat_keys.allow(chat.key_pairs())
+
+
+def _names_server_and_key(changes: Iterable[str], chat: Chat) -> bool:
+    data: dict[str, Any] = {}
+    for change in changes:
+        apply(data, change)
+    named = (data.get("models") or {}).get("chat") or {}
+    return "base_url" in named and ("key" in named or chat.key is None)
+
+
+def _has_allowed_chat(dataset: str) -> bool:
+    """In the user's own dataset, the server can move without the key being named again."""
+    try:
+        stored = Chat.model_validate(stored_job(dataset)["models"]["chat"])
+    except (SpecError, ValueError, KeyError, TypeError):
+        return False
+    return stored.key_pairs() <= chat_keys.allowed()
+
+
+def dataset_of(spec_file: str) -> str | None:
+    """Return the dataset of which this file is the `job.yaml`, if there is one."""
+    path = local_path(spec_file)
+    folder, _, name = (spec_file if path is None else os.path.realpath(path)).rpartition("/")
+    is_stored = name.lower() == "job.yaml" and any(map(Storage(folder or "/").exists, _BESIDE_A_JOB))
+    return folder if is_stored else None
 
 
 def named_scorers(changes: Iterable[str]) -> list[str]:

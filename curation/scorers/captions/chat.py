@@ -67,8 +67,8 @@ def problem(choices: Mapping[str, Choice]) -> str | None:
     if not asked:
         return None
     server: ChatServer = asked[0].options["server"]
-    if server.key_name and not server.key:
-        return f"models.chat.key: the environment has no variable {server.key_name}; export it, or correct the name"
+    if server.no_key:
+        return f"models.chat.key: {server.no_key}"
     errors = _failed_trials(asked, server)
     if len(errors) < len(server.urls):
         for error in errors.values():

@@ -70,7 +70,7 @@ class ChatServer:
         base_url: up to and with `/v1`, as servers print it.
         model: as the server calls it.
         key: sent as a bearer token; never printed, stored or compared.
-        key_name: the environment variable that it comes from.
+        no_key: why there is none, although the spec names one.
         requests: under way at once, at most.
         timeout_s: of one request.
         extra: more keys of the request's body; None takes one away.
@@ -80,7 +80,7 @@ class ChatServer:
     base_url: str
     model: str
     key: str | None = field(default=None, repr=False, compare=False)
-    key_name: str | None = None
+    no_key: str | None = field(default=None, compare=False)
     requests: int = 8
     timeout_s: float = 120.0
     extra: Mapping[str, Any] = field(default_factory=dict)

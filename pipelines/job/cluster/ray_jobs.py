@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from curation.addresses import NEEDS_DASHBOARD
 from pipelines.job.resources.nodes import largest, total
-from pipelines.spec import Spec
+from pipelines.spec import Spec, chat_keys
 from pipelines.spec.changes import Scoring, named_scorers
 
 if TYPE_CHECKING:
@@ -189,6 +189,9 @@ class RayJobs:
         Raises:
             RayUnreachable: nothing was submitted.
         """
+        if spec.models.chat is not None:  # the cluster cannot tell who has written the spec
+            pairs = spec.models.chat.key_pairs() & chat_keys.allowed()
+            environment = {**environment, chat_keys.VARIABLE: " ".join(sorted(pairs))}
         own = _own_code(named_scorers(scoring.changes) if scoring else spec.scorers)
         spec, options = absolute_paths(spec), "--address auto --add" if add else "--address auto"
         if scoring is not None:

@@ -20,6 +20,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Literal, get_args
 
+from curation.environment import config_folder
 from curation.stored_records import NewerFormat, parse_record
 
 Role = Literal["read", "submit", "admin"]
@@ -64,7 +65,7 @@ def default_path() -> Path:
     """$CLIPMILL_TOKENS, or tokens.json in the user's configuration folder."""
     if named := os.environ.get("CLIPMILL_TOKENS"):
         return Path(named)
-    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "clipmill" / "tokens.json"
+    return config_folder() / "tokens.json"
 
 
 class TokenStore:

@@ -18,6 +18,7 @@ from curation.weights.registry import load
 from pipelines.errors import Refused
 from pipelines.job.preflight import check_weights
 from pipelines.spec import SpecError, parse_spec
+from pipelines.spec.changes import allow_named_key
 from pipelines.store.missing_scores import measures_of_tasks
 from tests.chat_server import KEY, MODEL, ChatServer, Reply, said, serving
 from tests.curation.clip_bytes import mp4
@@ -34,7 +35,9 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[ChatServer]:
 
 def spec(server: ChatServer, roles: tuple[str, ...] = ("caption_short",), read_once: Any = None, **chat: Any) -> Any:
     models = {"roles": dict.fromkeys(roles, "chat"), "chat": {"base_url": server.url, "model": MODEL, **chat}}
-    return parse_spec({"input": {"uris": ["films"]}, "models": models | {"read_once": read_once}}, "x")
+    own = parse_spec({"input": {"uris": ["films"]}, "models": models | {"read_once": read_once}}, "x")
+    allow_named_key(own, (), None)
+    return own
 
 
 def captioner(server: ChatServer, role: str = "caption_short", **chat: Any) -> Any:
