@@ -68,7 +68,8 @@ def checked_chunks(source: Any, footer: pq.FileMetaData, numbers: Sequence[int])
 def _check_chunks(source: Any, footer: pq.FileMetaData, numbers: list[int]) -> None:
     reader = pq.ParquetReader()
     reader.open(source, metadata=footer, pre_buffer=False, buffer_size=1)
-    types = [footer.schema.column(number).physical_type for number in numbers]
+    schema = pq.ParquetSchema(footer)  # `footer.schema` makes a reference cycle, which keeps the footer in memory
+    types = [schema.column(number).physical_type for number in numbers]
     for group in range(footer.num_row_groups):
         next(reader.iter_batches(0, [group], numbers, use_threads=False), None)
         if [chunk.physical_type for chunk in map(footer.row_group(group).column, numbers)] != types:
