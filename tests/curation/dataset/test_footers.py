@@ -1,11 +1,13 @@
 """A footer is parsed once, and never stands for another file's."""
 
+import gc
+
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
 from curation.dataset.column_reader import ColumnReader, naming_damage
-from curation.dataset.footers import open_parquet, read_footer
+from curation.dataset.footers import FOOTERS, open_parquet, read_footer
 from curation.dataset.segment import parquet_bytes
 
 pytestmark = pytest.mark.quick
@@ -51,3 +53,22 @@ def test_a_file_that_is_cut_short_is_refused(tmp_path, kept):
     path.write_bytes(path.read_bytes()[:kept])
     with pytest.raises(pa.ArrowInvalid):
         read_footer(str(path))
+
+
+def test_a_footer_that_leaves_the_cache_is_freed_without_the_garbage_collector():
+    """A job reads thousands of small files, whose parsed footers take most of a megabyte each."""
+    data = parquet_bytes(pa.table({"a": [1]}))
+
+    def footers():
+        return sum(type(each) is pq.FileMetaData for each in gc.get_objects())
+
+    gc.disable()
+    try:
+        FOOTERS.clear()
+        before = footers()
+        ColumnReader(pa.BufferReader(data)).check_footer()
+        assert footers() > before
+        FOOTERS.clear()
+        assert footers() == before
+    finally:
+        gc.enable()
