@@ -76,8 +76,7 @@ def start(config: Path, ranks: int, log: Path) -> list[Any]:
         port = free.getsockname()[1]
     environment = {"OMP_NUM_THREADS": "1", "MASTER_ADDR": "127.0.0.1", "MASTER_PORT": str(port), "HF_HUB_OFFLINE": "1"}
     environment |= {"WORLD_SIZE": str(ranks), "LOCAL_WORLD_SIZE": str(ranks)}
-    # The fork server may be older than the test's S3 server.
-    environment |= {name: value for name, value in os.environ.items() if name.startswith(("AWS_", "CLIPMILL_RUN_ID"))}
+    environment = os.environ | environment  # the fork server may be older than what the test has set
     environment["AWS_EC2_METADATA_DISABLED"] = "true"
     processes = []
     for rank in range(ranks):
