@@ -1,21 +1,29 @@
 """Take passwords, signatures and tokens out of URLs, for all that people read or publish.
 
-A dataset's tables keep whole URLs, because a job fetches by them. Exports, reports, pages, logs and errors do not.
+A dataset hides only the passwords, since a signature or a token can be all that tells its URLs apart. Exports, reports,
+pages, logs and errors show none of these.
 """
 
+import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 from urllib.parse import unquote
 
 MAY_HAVE_SECRETS = r"://.*(?:[@?#=]|eyJ)"
 """Matches every text that has any, and few others. Arrow and DuckDB read it too."""
+MAY_HAVE_PASSWORD = r"(?i)://[^/:@]*:[^@]*@|https?://[^/]*@|(passw(or)?d|pwd)="
+HIDDEN = "***"
+"""What a dataset has in place of a password."""
 
 # A password may hold any character unescaped. `abfs://container@account` and `host:80/a@b` have none.
 _LOGIN = re.compile(
     r"\b(https?://)[^\s/?#]*@|\b(?!tar:|zip:|frames:|segments:)([a-z][a-z\d+.-]*://)[^\s/:@?#]*:(?!\d*[/?#:])[^\s@]*@",
     re.I,
 )
+_PASSWORD_PARAMETER = re.compile(r"""([?&][\w.-]*(?:passw(?:or)?d|pwd)=)[^\s"'<>&#]+""", re.I)
+_WEB_URL = re.compile(r"https?://\S+", re.I)
+_HIDDEN_LOGIN = re.compile(rf"(?<=://)[^\s/:]*:{re.escape(HIDDEN)}@")
 _PARAMETERS = re.compile(r"""([?#])([^\s"<>\\#]*[^\s"'<>\\#.,:;)\]])""")
 _IN_PATH = re.compile(r"\beyJ[\w-]+\.[\w-]+\.[\w-]+|(?<=hmac=)[\da-f]+|(?<=token=)[^\s/&]+|(?<=jsessionid=)\w+", re.I)
 _SECRET_NAME = re.compile(
@@ -43,6 +51,36 @@ def without_secrets(text: str) -> str:
     return before + scheme_end + _IN_PATH.sub("REDACTED", _PARAMETERS.sub(_public_parameters, rest))
 
 
+def without_passwords(text: str) -> str:
+    """Return a URL, or a text with URLs in it, as a dataset stores it: `https://ann:***@host/a.mp4`."""
+    if "://" not in text:
+        return text
+    text = _LOGIN.sub(_hidden_login, text)
+    return _WEB_URL.sub(lambda url: _PASSWORD_PARAMETER.sub(rf"\1{HIDDEN}", url[0]), text)
+
+
+def _hidden_login(found: re.Match[str]) -> str:
+    """The user stays, since two can have different files under one URL. Of a token in its place, a hash does."""
+    scheme = found[1] or found[2]
+    if scheme == "github://":  # OWNER:REPOSITORY@COMMIT
+        return found[0]
+    user, _, password = found[0].removeprefix(scheme).removesuffix("@").partition(":")
+    if not password or _RANDOM.fullmatch(user):
+        user = hashlib.sha256(user.encode(errors="surrogateescape")).hexdigest()[:8]
+    return f"{scheme}{user}:{HIDDEN}@"
+
+
+def is_hidden(url: str) -> bool:
+    """Return whether a URL lacks its password."""
+    return f":{HIDDEN}@" in url or any(each[0] == each[1] + HIDDEN for each in _PASSWORD_PARAMETER.finditer(url))
+
+
+def has_secrets(url: str) -> bool:
+    """Return whether a stored URL still grants access."""
+    left = _HIDDEN_LOGIN.sub("", url).replace(f"={HIDDEN}", "")
+    return without_secrets(left) != left
+
+
 def _public_parameters(found: re.Match[str]) -> str:
     mark, parameters = found[1], found[2].split("&")
     kept = [each for each in parameters if not _is_secret(each)]
@@ -64,11 +102,16 @@ def _is_secret(parameter: str) -> bool:
 
 def public(value: Any) -> Any:
     """Return a text, or lists and mappings with texts in them, `without_secrets`. Any other value stays as it is."""
+    return map_texts(without_secrets, value)
+
+
+def map_texts(change: Callable[[str], str], value: Any) -> Any:
+    """Return a text, or lists and mappings with texts in them, with each of these changed."""
     if type(value) is str:  # markup is made of values that have passed here
-        return without_secrets(value)
+        return change(value)
     if isinstance(value, Mapping):
-        return {key: public(each) for key, each in value.items()}
-    return list(map(public, value)) if isinstance(value, list) else value
+        return {key: map_texts(change, each) for key, each in value.items()}
+    return [map_texts(change, each) for each in value] if isinstance(value, list) else value
 
 
 class PublicError(Exception):

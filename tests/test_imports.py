@@ -21,7 +21,7 @@ FRONT_ENDS = "api dashboard service commands"
 """The layers of `pipelines`, from the bottom. So the core imports no feature."""
 FOLDERS = {
     "curation": (
-        "version machine own_packages ray_usage gpu plural url_secrets advice addresses "
+        "version machine environment own_packages ray_usage gpu plural url_secrets advice addresses "
         "errors data_files stored_records weights fetch storage lists video cuts clips scoring scorers dataset rules "
         "source stored_clip cluster runs"
     ),

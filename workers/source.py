@@ -34,6 +34,7 @@ from curation.fetch.pace import Pace
 from curation.source import SourceReport, SourceSettings, SourceStage, StepsFinished, StoredSegment, failed_row
 from curation.source.position import reporting_position
 from curation.storage.storage import Storage
+from curation.url_secrets import without_passwords
 from workers import watchdog
 from workers.child import answer_early
 from workers.node_check import container_of
@@ -83,17 +84,18 @@ class SourceActor:
         known = {"input_hash": item.get("input_hash", 0)}
         pace = self._pace(item.get("dataset"))
         asked = json.loads(item.get("steps") or "{}")
+        address = item.get("address", uri)
         cause: dict[str, bool] = {}  # of a failure, where it is certain
         try:
             if self._policy is not None:
-                self._policy.check(uri)
+                self._policy.check(address)
             if self._has_wrong_copy(uri):
                 cause["is_nodes_fault"] = True
                 raise CannotDecode("unreadable", f"{uri}: missing here, or not the file that the job's driver has")
             given = Given.loads(item.get("given"))
             OptOuts(uri, skips=SKIP in given.place).read_inputs(given.opt_outs())
             stored = [StoredClip(*clip) for clip in json.loads(item.get("stored") or "[]")]
-            with self._files.opened(uri, item.get("dataset"), asked, given.place, pace) as (source, steps):
+            with self._files.opened(address, item.get("dataset"), asked, given.place, pace) as (source, steps):
                 known["checksum"] = steps.checksum
                 with reporting_position(lambda note: answer_early(("position", uri, note))):
                     end = yield from self._parts(uri, source, given.with_defaults(source.columns), steps, stored)
@@ -196,7 +198,7 @@ class SourceFiles:
 
     @contextmanager
     def opened(
-        self, uri: str, dataset: str | None, asked: Mapping[str, Any], place: Mapping[str, Any], pace: Pace
+        self, address: str, dataset: str | None, asked: Mapping[str, Any], place: Mapping[str, Any], pace: Pace
     ) -> Iterator[tuple[Fetched, Steps]]:
         """The file and its steps. `asked`: what the driver says after a handover; else empty.
 
@@ -208,9 +210,9 @@ class SourceFiles:
         if self._last is None or self._last[0] != shared:
             self._last = None
             self._copy.close()
-        storage = Storage(dataset) if dataset else None
+        storage, uri = Storage(dataset) if dataset else None, without_passwords(address)
         if shared is None:
-            with fetched(uri, place, self._archives, pace) as source:
+            with fetched(address, place, self._archives, pace) as source:
                 opt_outs = OptOuts(uri, skips=SKIP in place)
                 opt_outs.read_file(source.path, source.columns)
                 columns = {**source.columns, **opt_outs.columns()}

@@ -17,6 +17,7 @@ from curation.fetch.entry import Entry, Span
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.lists.numbers import Mark, number_of
 from curation.lists.plain_text import without_controls
+from curation.url_secrets import map_texts, without_passwords
 
 CAPTION = "caption_source"
 TYPES = {"boolean": pa.bool_(), "integer": pa.int64(), "number": pa.float64(), "text": pa.string()}
@@ -57,14 +58,16 @@ class Given:
         )
 
     def with_defaults(self, cells: Mapping[str, Any]) -> "Given":
-        """With a web page's metadata as text, in the columns that the list leaves empty."""
+        """With a web page's metadata as text, in the columns that the list leaves empty, and without passwords."""
         cells = {name.replace("description", "source_description"): cells[name] for name in cells}  # a reserved name
         texts = {
             name: ", ".join(map(str, cell)) if isinstance(cell, list) else str(cell)
             for name, cell in cells.items()
             if isinstance(cell, str | list) and self.types.get(name, "text") == "text"
         }
-        entries = [Entry(span, texts | row) for span, row in self.entries or [Entry(None, {})]]
+        entries = [
+            Entry(span, map_texts(without_passwords, texts | row)) for span, row in self.entries or [Entry(None, {})]
+        ]
         columns = [name for name in texts if name != SOURCE_TYPE]  # that one is built in
         return Given(entries, {**self.types, **dict.fromkeys(columns, "text")}, self.place)
 

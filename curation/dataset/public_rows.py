@@ -4,7 +4,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.job_inputs import JobInputs
-from curation.url_secrets import MAY_HAVE_SECRETS, public, without_secrets
+from curation.url_secrets import MAY_HAVE_PASSWORD, MAY_HAVE_SECRETS, has_secrets, map_texts, public, without_passwords
 
 
 def public_rows(rows: pa.RecordBatch) -> pa.RecordBatch:
@@ -22,10 +22,17 @@ def with_relative_sources(rows: pa.RecordBatch, inputs: JobInputs) -> pa.RecordB
     return rows.set_column(rows.schema.get_field_index("source_uri"), rows.field("source_uri"), relative)
 
 
+def texts_without_passwords(texts: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Return a column of texts as a dataset stores it."""
+    if not pc.any(pc.match_substring_regex(texts, MAY_HAVE_PASSWORD)).as_py():
+        return texts
+    return pa.chunked_array([map_texts(without_passwords, texts.to_pylist())], pa.string())
+
+
 def count_secrets(texts: pa.ChunkedArray) -> int:
     """Return how many of these texts have a secret."""
     suspects = texts.filter(pc.match_substring_regex(texts, MAY_HAVE_SECRETS)).to_pylist()
-    return sum(without_secrets(each) != each for each in suspects)
+    return sum(map(has_secrets, suspects))
 
 
 def _may_have_secrets(column: pa.Array) -> bool:

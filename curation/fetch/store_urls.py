@@ -20,7 +20,7 @@ from fsspec.config import conf
 
 from curation.fetch.member import archive_kind, member_of
 from curation.fetch.signature import VIDEO_SUFFIXES
-from curation.url_secrets import without_secrets
+from curation.url_secrets import without_passwords, without_secrets
 
 AZURE = "azure"
 SCHEMES = {"s3": ("s3", "s3a"), "gcs": ("gs", "gcs"), AZURE: ("abfs", "az", "abfss")}
@@ -156,4 +156,6 @@ def last_segment(uri: str) -> str:
 def names_signed_url(name: str, uri: str) -> bool:
     """Whether `uri` has secrets, and `name` is its file name, or the same URL with other secrets or none."""
     shown = without_secrets(uri)
+    if shown != uri and without_passwords(name) == uri:
+        return True
     return shown != uri and (unsigned(name) == shown or name in (shown.rpartition("/")[2], last_segment(uri)))

@@ -34,6 +34,7 @@ from curation.source._clips import _ClipMaker, _Source
 from curation.source._rows import _identify, _Made, _outcome, _properties
 from curation.source._settings import MOTION_FPS, SourceSettings
 from curation.source._shots import _Detection, _Shots
+from curation.url_secrets import without_passwords
 from curation.version import __version__
 from curation.video.combing import with_combed
 from curation.video.probe import probe
@@ -54,6 +55,7 @@ class SourceReport:
 
 def failed_row(uri: str, reason: str, message: str, **columns: Any) -> dict[str, Any]:
     """The row of a source that gave nothing. With a known `duration_s`, all of it counts as lost to the error."""
+    message = without_passwords(message)
     row = {"source_uri": uri, "status": "failed", "reason": reason, "message": message, "clips": 0, "kept_s": 0.0}
     row |= {"lost_transition_s": 0.0, "lost_short_s": 0.0, "lost_keyframe_s": 0.0, "lost_error_s": 0.0}
     row |= {"duration_s": 0.0, "clipmill_version": __version__} | columns

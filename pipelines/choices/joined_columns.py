@@ -15,6 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.public_rows import texts_without_passwords
 from curation.lists.numbers import EXACT_FLOATS
 from curation.plural import plural
 from curation.rules.columns import BUILT_IN, RESERVED, filterable, is_joined
@@ -297,7 +298,7 @@ def _scalars(name: str, values: pa.ChunkedArray) -> pa.ChunkedArray:
         if types.is_floating(kind) or types.is_decimal(kind):
             return values.cast(pa.float64())
         if kind in (pa.string(), pa.large_string(), pa.string_view()) or types.is_temporal(kind):
-            return values.cast(pa.string())
+            return texts_without_passwords(values.cast(pa.string()))
     except pa.ArrowException as error:
         raise DatasetError(f"column {name!r}: {error}; convert it to text") from None
     raise DatasetError(f"column {name!r} holds {kind}; only numbers, text and booleans can be joined: leave it out")

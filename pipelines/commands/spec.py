@@ -37,7 +37,7 @@ def validate(spec: str) -> None:
 def render(spec: str) -> None:
     """Print SPEC with every default written out."""
     try:
-        click.echo(with_preset(read_spec(spec)).as_yaml(), nl=False)
+        click.echo(with_preset(read_spec(spec)).as_yaml(passwords=True), nl=False)
     except SpecError as error:
         refuse(str(error))
 

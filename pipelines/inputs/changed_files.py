@@ -7,6 +7,7 @@ again, so these files are read and compared.
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
+from functools import partial
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -44,7 +45,7 @@ def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Calla
         return Changes([], [])
     sources = dataset.sources([*touched, *changed])
     rows, done = [], 0
-    for some in in_threads(_compare, _batches(sources, touched, fps), _THREADS):
+    for some in in_threads(partial(_compare, work), _batches(sources, touched, fps), _THREADS):
         rows += [row for row, is_same in some if is_same]
         changed.update(row["source_uri"] for row, is_same in some if is_same is False)
         show(done := done + len(some), len(touched))
@@ -65,21 +66,21 @@ def _batches(sources: pa.Table, touched: dict[str, Touched], fps: float | None) 
         yield [(row, touched[row["source_uri"]]) for row in batch.to_pylist()], fps
 
 
-def _compare(files: list[tuple[Row, Touched]], fps: float | None) -> list[tuple[Row, bool | None]]:
+def _compare(work: Survey, files: list[tuple[Row, Touched]], fps: float | None) -> list[tuple[Row, bool | None]]:
     """Each row with its file's present version, and whether the content is the same; None if it cannot be read now."""
     found: list[tuple[Row, bool | None]] = []
     with closing(Archives()) as archives:
         for row, now in files:
             try:
-                is_same = _is_same(row, now, archives, fps)
+                is_same = _is_same(work.address(row["source_uri"]), row, now, archives, fps)
             except (CannotDecode, Forbidden, OSError):
                 is_same = None
             found.append((row | {"file_version": now.version}, is_same))
     return found
 
 
-def _is_same(row: Row, now: Touched, archives: Archives, fps: float | None) -> bool | None:
-    uri, is_first_look = row["source_uri"], row["file_version"] is None  # earlier releases noted no version
+def _is_same(uri: str, row: Row, now: Touched, archives: Archives, fps: float | None) -> bool | None:
+    is_first_look = row["file_version"] is None  # earlier releases noted no version
     if row["checksum"] is None:
         has_id = row["source_id"] is not None and not now.has_spans
         if not has_id or (is_first_look and local_path(uri) is None):

@@ -36,9 +36,8 @@ def moved_files(
     old_uris, new = work.perhaps_moved()
     renewed = {each.uri for each in moved.values()}
     new = [each for each in new if each.uri not in renewed]
-    gone = [
-        uri for uri, there in zip(old_uris, in_threads(is_there, zip(old_uris), _THREADS), strict=True) if not there
-    ]
+    are_there = in_threads(is_there, zip(map(work.address, old_uris)), _THREADS)
+    gone = [uri for uri, there in zip(old_uris, are_there, strict=True) if not there]
     if not gone:
         return moved
     sources = dataset.sources(gone)
@@ -59,7 +58,7 @@ def moved_files(
     unknown = [each for each in new if not claim(each, [("version", each.size, each.version, file_name(each.uri))])]
     sizes = set(sources["size_bytes"].to_pylist())
     unknown = [each for each in unknown if each.size in sizes]
-    for done, (file, keys) in enumerate(_read(unknown, fps), 1):
+    for done, (file, keys) in enumerate(_read(unknown, work, fps), 1):
         claim(file, keys)
         show(done, len(unknown))
     return moved
@@ -76,19 +75,19 @@ def _keys_of(row: dict[str, Any], original: dict[str, Any]) -> Iterator[_Key]:
         yield "id", original["source_id"]
 
 
-def _read(files: list[Found], fps: float | None) -> Iterator[tuple[Found, list[_Key]]]:
-    calls = ((files[start : start + _AT_ONCE], fps) for start in range(0, len(files), _AT_ONCE))
+def _read(files: list[Found], work: Survey, fps: float | None) -> Iterator[tuple[Found, list[_Key]]]:
+    calls = ((files[start : start + _AT_ONCE], work, fps) for start in range(0, len(files), _AT_ONCE))
     for some in in_threads(_with_keys, calls, _THREADS):
         yield from some
 
 
-def _with_keys(files: list[Found], fps: float | None) -> list[tuple[Found, list[_Key]]]:
+def _with_keys(files: list[Found], work: Survey, fps: float | None) -> list[tuple[Found, list[_Key]]]:
     found: list[tuple[Found, list[_Key]]] = []
     with closing(Archives()) as archives:
         for file in files:
             with (
                 suppress(CannotDecode, Forbidden, OSError),  # a worker will say what is wrong with it
-                fetched(file.uri, {"fps": fps} if fps else {}, archives) as source,
+                fetched(work.address(file.uri), {"fps": fps} if fps else {}, archives) as source,
                 open(source.path, "rb") as opened,
             ):
                 identity = source_id(opened, os.path.getsize(source.path))

@@ -15,6 +15,7 @@ from curation.dataset.parts import NAME as PARTS
 from curation.dataset.schema import SOURCES
 from curation.dataset.video_identity import FILE_COLUMNS, VIDEO_COLUMNS, file_keys, video_ids
 from curation.storage.storage import Storage
+from curation.url_secrets import without_passwords
 from pipelines.errors import Refused
 from pipelines.inputs.uploads import delete_uploads
 
@@ -63,14 +64,26 @@ def _entry(data: Any) -> Removed:
 
 def add_removed(storage: Storage, more: Iterable[Removed]) -> None:
     """Add entries that are not there yet. The caller holds the dataset's lock."""
+    _write(storage, [*read_removed(storage), *more])
+
+
+def _write(storage: Storage, removed: Iterable[Removed]) -> None:
     entries: dict[tuple[str, str | None], Removed] = {}
-    for each in (*read_removed(storage), *more):
+    for each in removed:
         known = entries.get(each[:2], each)
         clip_ids, aliases = sorted({*known.clip_ids, *each.clip_ids}), sorted({*known.aliases, *each.aliases})
         entries[each[:2]] = each._replace(clip_ids=tuple(clip_ids), aliases=tuple(aliases))
     lines = [_MERGED] if storage.exists(PARTS) else []
     lines += [each._asdict() for each in entries.values()]
     storage.write(NAME, "".join(json.dumps(each) + "\n" for each in lines).encode())
+
+
+def hide_removed_passwords(storage: Storage) -> None:
+    """Rewrite a list whose URLs have their passwords. The caller holds the dataset's lock."""
+    removed = read_removed(storage)
+    hidden = [each._replace(source_uri=without_passwords(each.source_uri)) for each in removed]
+    if hidden != removed:
+        _write(storage, hidden)
 
 
 def identities(videos: Iterable[Removed]) -> set[str]:

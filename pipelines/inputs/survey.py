@@ -7,17 +7,20 @@ are bytes there, since names of files need not be Unicode.
 from __future__ import annotations
 
 import json
+import secrets
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, NamedTuple
 
 import duckdb
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from curation.dataset.job_inputs import JobInputs
 from curation.fetch.pace import Pace
+from curation.fetch.passwords import Passwords
 from curation.fetch.store_urls import ALIAS_PATTERN, BUCKET_PATTERN, spellings, unsigned
-from curation.url_secrets import MAY_HAVE_SECRETS
+from curation.url_secrets import MAY_HAVE_PASSWORD, MAY_HAVE_SECRETS, without_passwords
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.scores.score_table import connect
 from pipelines.catalog.tables.spill import enough_room
@@ -48,19 +51,22 @@ class Touched(NamedTuple):
 
 
 class Pending(NamedTuple):
-    """A source to curate. `given`, `input_hash`: what the inputs say about it, as JSON, and the hash of that."""
+    """A source to curate. `given`, `input_hash`: what the inputs say about it, as JSON, and the hash of that.
+
+    `address`: the uri with its password.
+    """
 
     uri: str
     size: int | None
     version: int | None
     given: str
     input_hash: int
+    address: str
 
     def block(self, dataset: str) -> pa.Table:
         """Its message to a `SourceActor`."""
-        return pa.table(
-            {"uri": [self.uri], "given": [self.given], "input_hash": [self.input_hash], "dataset": [dataset]}
-        )
+        source = {"uri": [self.uri], "address": [self.address], "given": [self.given]}
+        return pa.table(source | {"input_hash": [self.input_hash], "dataset": [dataset]})
 
 
 class NoRoom(Exception):
@@ -78,11 +84,12 @@ class Survey:
         alike: sources whose size another one has too, so that their content may be the same.
         curated: uris of those of them whose clips are in the dataset.
         duplicates: for the uri of each known copy, that of the source which is curated instead.
+        address: returns what to fetch for a uri, which lacks its password.
     """
 
-    def __init__(self, con: duckdb.DuckDBPyConnection, parts: Parts | None = None) -> None:
-        """`con`: with the tables `named`, `done` and `pending`."""
-        self._con, self.parts = con, parts or Parts(con)
+    def __init__(self, named: Named) -> None:
+        """`named`: with the tables `named`, `done` and `pending`."""
+        self._con, self.parts, self.address = named.con, named.parts, named.passwords.restore
         (self.sources,) = self._row("SELECT count(*) FROM named")
         self.pending, self.size = self._row("SELECT count(*), coalesce(sum(size), 0)::BIGINT FROM pending")
         (self.clips,) = self._row("SELECT coalesce(sum(clips), 0)::BIGINT FROM done")
@@ -110,7 +117,7 @@ class Survey:
         """The sources of `todo`, with all that is known of them."""
         given = self.parts.of_pending()
         for uri, size, version in self._rows("SELECT uri, size, version FROM pending ORDER BY uri"):
-            yield Pending(_text(uri), size, version, *given(uri))
+            yield Pending(_text(uri), size, version, *given(uri), self.address(_text(uri)))
 
     def perhaps_moved(self) -> tuple[list[str], list[Found]]:
         """Uris of the dataset that the inputs no longer name, and sources that are new, as far as they share sizes."""
@@ -131,6 +138,23 @@ class Survey:
             if before := old.pop(unsigned(_text(uri)), None):
                 renewed[before[0]] = Found(_text(uri), size, None, before[1])  # a changed file is still noticed
         return renewed
+
+    def stored_with_passwords(self) -> dict[str, Found]:
+        """By a URL that the dataset has with its password, the same source without. Two never get one name."""
+        suspects = self._rows(f"""
+            SELECT uri, size, version FROM done WHERE regexp_matches(decode(uri), '{MAY_HAVE_PASSWORD}')
+            AND uri NOT IN (SELECT uri FROM named) ORDER BY status != 'ok', uri
+        """)
+        files = [Found(_text(uri), size, None, version) for uri, size, version in suspects]
+        names = {each.uri: without_passwords(each.uri) for each in files}
+        sql = "SELECT decode(uri) FROM done WHERE decode(uri) IN (SELECT unnest(?::VARCHAR[]))"
+        taken = {uri for (uri,) in self._con.execute(sql, [list(names.values())]).fetchall()} if names else set()
+        renamed = {}
+        for each in files:
+            if (name := names[each.uri]) != each.uri:
+                renamed[each.uri] = each._replace(uri=f"{name}#{secrets.token_hex(4)}" if name in taken else name)
+                taken.add(name)
+        return renamed
 
     def resized(self) -> list[str]:
         """Uris of the sources whose size is not the one that they were curated with."""
@@ -191,18 +215,26 @@ class Named:
         self.con.execute("CREATE TABLE listed (uri BLOB, size BIGINT, version BIGINT, place BIGINT)")
         self.pace, self.seen, self.hashes_secrets = Pace(), Seen(), False
         self.job_inputs = JobInputs()
-        self._number, self.parts = 0, Parts(self.con)
+        self._number, self.parts, self.passwords = 0, Parts(self.con), Passwords()
 
     def __len__(self) -> int:
         return self._number
 
     def add(self, found: pa.Table) -> None:
         """Take sources in: a table as `pipelines.inputs.sources.FOUND`."""
+        found = self._without_passwords(found)
         if "part" in found.column_names:
             self.parts.add(found, self._number)
         versions = found["version"] if "version" in found.column_names else pa.nulls(found.num_rows, pa.int64())
         _insert(self.con, "listed", found.select([0, 1]).append_column("version", versions), self._number)
         self._number += found.num_rows
+
+    def _without_passwords(self, found: pa.Table) -> pa.Table:
+        uris = found.column(0).cast(pa.binary())
+        if not pc.any(pc.match_substring_regex(uris, MAY_HAVE_PASSWORD)).as_py():
+            return found
+        hidden = [self.passwords.hide(_text(uri)).encode(errors="surrogateescape") for uri in uris.to_pylist()]
+        return found.set_column(0, "uri", pa.array(hidden, pa.binary()))
 
 
 def gather(found: Iterable[pa.Table]) -> Named:
@@ -253,7 +285,7 @@ def survey(named: Named, dataset: Dataset, retry_failed: bool = False) -> Survey
             "CREATE OR REPLACE TABLE pending AS SELECT named.* FROM named LEFT JOIN done ON named.uri = done.uri "
             f"WHERE done.uri IS NULL OR named.size != done.size OR {retried}"
         )
-    return Survey(con, named.parts)
+    return Survey(named)
 
 
 def survey_again(named: Named, uris: Collection[str]) -> Survey:
@@ -262,7 +294,7 @@ def survey_again(named: Named, uris: Collection[str]) -> Survey:
     named.con.register("again", pa.table({"uri": asked}))
     named.con.execute("CREATE OR REPLACE TABLE pending AS FROM named SEMI JOIN again USING (uri)")
     named.con.unregister("again")
-    return Survey(named.con, named.parts)
+    return Survey(named)
 
 
 def _leave_out_removed(named: Named, removed: list[str], dataset: Dataset) -> None:

@@ -14,6 +14,7 @@ from curation.lists.layout import plain_name
 from curation.plural import plural
 from curation.scorers.captions.fields import is_field
 from curation.scoring.plan import columns_of
+from curation.url_secrets import is_hidden, without_passwords, without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.inputs import read_job_inputs, write_job_inputs
 from pipelines.catalog.migrations.inputs import UNCOMPARED
@@ -26,6 +27,7 @@ from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.found import Reading
 from pipelines.inputs.moved_files import moved_files
 from pipelines.inputs.partition import hashes_secrets
+from pipelines.inputs.removed import hide_removed_passwords
 from pipelines.inputs.sources import absolute, find_described, find_duplicates, is_there
 from pipelines.inputs.survey import Named, Survey, gather, survey
 from pipelines.job.status.live import Progress
@@ -36,6 +38,7 @@ from pipelines.store.commit import replace_sources
 from pipelines.store.rename import rename_sources
 
 _QUIET_S = 3.0
+_NO_PASSWORD = "a dataset stores no password, and this account has not given that one"
 
 
 def with_earlier_inputs(spec: Spec) -> tuple[Spec, list[str]]:
@@ -44,7 +47,9 @@ def with_earlier_inputs(spec: Spec) -> tuple[Spec, list[str]]:
         earlier = parse_spec(stored_job(spec.output), f"{spec.output}/job.yaml").input.uris
     except SpecError as error:
         raise Refused(f"--add: {error}") from None
-    gone = [uri for uri in earlier if not is_there(uri)]
+    given = {without_passwords(uri): uri for uri in spec.input.uris}
+    earlier = [given.get(without_passwords(uri), uri) for uri in earlier]  # a password may have changed
+    gone = [uri for uri in earlier if not is_hidden(uri) and not is_there(uri)]
     uris = distinct(absolute(uri) for uri in (*earlier, *spec.input.uris) if uri not in gone or uri in spec.input.uris)
     remarks = [f"the dataset's input {uri} is no longer there; its clips stay" for uri in gone]
     return spec.with_input(uris=list(uris.values())), remarks
@@ -54,6 +59,11 @@ def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
     """Raises InputError, NoRoom, Refused."""
     remarks: list[str] = []
     taken = {*columns_of(spec.imported_scorers.values()), *spec.concepts, *spec.models.fields}
+    if is_hidden(spec.input.path or ""):
+        raise Refused(f"input.path: {_NO_PASSWORD}; give it again with --set")
+    for uri in filter(is_hidden, spec.input.uris):
+        remarks.append(f"{without_secrets(uri)} is left out: {_NO_PASSWORD}; give that URL again")
+    spec = spec.with_input(uris=[uri for uri in spec.input.uris if not is_hidden(uri)])
     reading = Reading(spec.input, remarks.append, taken=taken)
     if spec.input.partition is not None:
         reading.owner.hashes_secrets = hashes_secrets(earlier_dataset(spec))
@@ -130,7 +140,11 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
     earlier = read_job_inputs(dataset.storage)
     known_folders = tuple(filter(is_absolute, earlier.folders))  # a relative one is a guess, which this job replaces
     write_job_inputs(dataset.storage, JobInputs(known_folders, earlier.columns) | named.job_inputs)
+    hide_removed_passwords(dataset.storage)
     work = survey(named, dataset, spec.input.retry_failed)
+    if hidden := work.stored_with_passwords():
+        rename_sources(dataset, hidden)
+        work = survey(named, dataset, spec.input.retry_failed)
     if moved := moved_files(work, dataset, spec.input.fps, compared):
         rename_sources(dataset, moved)
         named.remarks.append(
@@ -142,7 +156,7 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
     if changed:
         replace_sources(dataset, changed)
         work = survey(named, dataset, spec.input.retry_failed)
-    duplicates = find_duplicates(work.alike, work.curated) if work.pending else {}
+    duplicates = _duplicates(work) if work.pending else {}
     known = work.stored_duplicates() | duplicates
     named.remarks += named.parts.borrow(known)
     described_anew, remarks = named.parts.compare(dataset)
@@ -150,11 +164,17 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
     if described_anew:
         replace_sources(dataset, described_anew, same_content=True)
         work = survey(named, dataset, spec.input.retry_failed)
-        duplicates = find_duplicates(work.alike, work.curated)  # they are pending now, and may be copies of each other
+        duplicates = _duplicates(work)  # they are pending now, and may be copies of each other
         named.remarks += named.parts.borrow({copy: first for copy, first in duplicates.items() if copy not in known})
     dataset.storage.remove(UNCOMPARED)
     work.duplicates = duplicates
     return work
+
+
+def _duplicates(work: Survey) -> dict[str, str]:
+    alike = [each._replace(uri=work.address(each.uri)) for each in work.alike]
+    found = find_duplicates(alike, set(map(work.address, work.curated)))
+    return {without_passwords(copy): without_passwords(first) for copy, first in found.items()}
 
 
 def with_stored_inputs(spec: Spec, dataset: Dataset) -> Spec:

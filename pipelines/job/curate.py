@@ -134,7 +134,7 @@ def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, a
             _applicable_rules(spec),
             Workplace(spec, address, dataset, progress, show) as place,
         ):
-            place.inputs = [uri for uri, _ in islice(work.todo(), _SAMPLED_INPUTS)]
+            place.inputs = [work.address(uri) for uri, _ in islice(work.todo(), _SAMPLED_INPUTS)]
             if spec.input.partition is not None:
                 write_seen(dataset.storage, named.seen, named.hashes_secrets)
             with shared_pace(named.pace, dataset):
@@ -220,7 +220,7 @@ def _curate_sources(
         return
     show(progress)
     sources = (each for each in work.pending_sources() if each.uri not in duplicates)
-    first, outage = first_pass(spec, dataset), Outage(spec.resources, work.retried, work.curated_examples)
+    first, outage = first_pass(spec, dataset), Outage(spec.resources, work.retried, work.curated_examples, work.address)
     progress.stage = "curating"
 
     space = SpaceWatch(spec, dataset.storage, progress)

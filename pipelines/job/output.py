@@ -13,6 +13,7 @@ from curation.data_files import read_yaml
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.parts import NAME as PARTS
 from curation.dataset.steps import discard_steps
+from curation.fetch.passwords import remember_spec
 from curation.fetch.store_urls import are_same
 from curation.storage import attempts, locks
 from curation.storage.storage import DESKTOP_FILES, Storage
@@ -66,6 +67,7 @@ def open_output(spec: Spec, add: bool = False) -> Storage:
             former = _former_job(spec, storage, add)
             if former and spec.clips.min < former.clips.min:
                 note_lowered(storage, former.clips.min, spec.clips.min)
+            remember_spec(spec.model_dump(mode="json"))
             storage.write("job.yaml", spec.with_decision(preset=spec.decision.preset_name).as_yaml().encode())
             store_preset(storage, spec)
     except ValueError as error:

@@ -18,6 +18,7 @@ from pydantic import (
 from curation.dataset.entries import CAPTION, schema_of
 from curation.dataset.extra_columns import merged_schema
 from curation.dataset.schema import FOUND
+from curation.fetch.passwords import hidden_in_spec
 from curation.rules.columns import BUILT_IN, WITHOUT_COLUMN, filterable
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import Rule, RulesError, parse_rules
@@ -293,9 +294,13 @@ class Spec(_Section):
         """The spec with these keys of `decision` replaced."""
         return self.model_copy(update={"decision": self.decision.model_copy(update=keys)})
 
-    def as_yaml(self, *, defaults: bool = True) -> str:
-        """The resolved spec: every default written out, or only the keys that were set."""
+    def as_yaml(self, *, defaults: bool = True, passwords: bool = False) -> str:
+        """The resolved spec: every default written out, or only the keys that were set.
+
+        `passwords`: keep those of its URLs, which a dataset must not store.
+        """
         data = self.model_dump(mode="json", exclude_unset=not defaults)
+        data = data if passwords else hidden_in_spec(data)
         if defaults:
             data["version"] = 2
         text = yaml.safe_dump(data, sort_keys=False, allow_unicode=True)

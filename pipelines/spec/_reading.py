@@ -11,6 +11,7 @@ from pydantic import (
 
 from curation import data_files
 from curation.fetch.location import local_path
+from curation.fetch.passwords import recalled_in_spec
 from curation.lists.as_written import fault, fitted, shown
 from curation.storage.storage import Storage
 from curation.url_secrets import PublicError
@@ -36,7 +37,7 @@ def parse_spec(data: Any, where: str) -> Spec:
         if not isinstance(data, dict):
             raise SpecError(f"{where}: a spec is a mapping of keys, this is {shown(data)}")
         try:
-            return Spec.model_validate(fitted(data, json_schema()))
+            return Spec.model_validate(fitted(recalled_in_spec(data), json_schema()))
         except ValidationError as error:
             faults = [_fault(each) for each in error.errors()]
             said = [f"{where}: {path}: {text}" if path else f"{where}: {text}" for path, text in faults]

@@ -6,6 +6,7 @@ from functools import partial
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.url_secrets import without_passwords
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.change import Change, Complete, FileContents, unchanged
 from pipelines.inputs.found import Found
@@ -33,7 +34,7 @@ def rename_sources(dataset: Dataset, moved: Mapping[str, Found]) -> None:
             row |= {"duplicate_of": moved[original].uri, "message": f"has the content of {moved[original].uri}"}
         if uri in moved:
             file = moved[uri]
-            message = row["message"] and row["message"].replace(uri, file.uri)
+            message = row["message"] and without_passwords(row["message"].replace(uri, file.uri))
             row |= {"source_uri": file.uri, "file_version": file.version, "message": message}
         committer.add(row)
         if uri in moved:  # should the job be killed before this row is deleted, the video still counts once

@@ -17,7 +17,7 @@ from curation.plural import plural
 from curation.rules.repairs import masks_overlays
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scorers.transcript import writing
-from curation.url_secrets import without_secrets
+from curation.url_secrets import has_secrets
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.missing_captions import caption_command, missing_captions_note
@@ -270,7 +270,7 @@ def plan(
     columns = [name for name in (*_OPTIONAL_COLUMNS, SOURCE_TYPE, OPT_OUT, *spoken) if name in stored]
     rows = _rows(exported, split, [*columns, *(template.columns(stored) if template else ())])
     found = ExportPlan(model, notes=exported.warnings(), template=template)
-    found.notes += secrets_warning(sum(without_secrets(row["source_uri"]) != row["source_uri"] for row in rows))
+    found.notes += secrets_warning(sum(has_secrets(row["source_uri"]) for row in rows))
     captioned = []
     for row in rows:
         text = caption(row)

@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from curation.data_files import read_yaml
 from curation.dataset.job_inputs import JobInputs, input_folders
+from curation.fetch.passwords import hidden_in_spec, remember_spec
 from curation.lists.layout import plain_name
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.migrations.inputs import UNCOMPARED, mark_inputs
@@ -22,8 +23,8 @@ class Step(NamedTuple):
     """A change of one JSON or YAML file of a dataset.
 
     Attributes:
-        migrate: returns the record in today's form, or None if it has that form. It writes nothing. It may read other
-            files, in whichever form they are, but no more of the tables than their footers or one file.
+        migrate: returns the record in today's form, or None if it has that form. It writes nothing to the dataset. It
+            may read other files, in whichever form they are, but no more of the tables than their footers or one file.
         creates: it runs if the file is missing, on an empty record. Otherwise it runs if the file is there.
     """
 
@@ -83,6 +84,13 @@ def _refused_by_older_versions(job: Record, _: Dataset) -> Record | None:
     return job | {"version": 2} if job.get("version", 1) == 1 else None
 
 
+def _job_without_passwords(job: Record, _: Dataset) -> Record | None:
+    """Up to 0.11, the inputs had their passwords. These move to the user's folder, or the job would lose them."""
+    remember_spec(job, replaces=False)
+    hidden = hidden_in_spec(job)
+    return None if hidden == job else hidden
+
+
 STEPS = {
     2: Step(".job-filters.json", _filters_of_finished_job, creates=True),
     3: Step("partition.json", _partition_by_whole_urls),
@@ -92,5 +100,6 @@ STEPS = {
     7: Step(UNCOMPARED, mark_inputs, creates=True),
     8: Step(".preset.json", preset_of_job, creates=True),
     9: Step("job.yaml", _refused_by_older_versions),
+    10: Step("job.yaml", _job_without_passwords),
 }
 """By the format that each leads to."""

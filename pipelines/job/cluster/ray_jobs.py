@@ -200,7 +200,7 @@ class RayJobs:
             )
         else:
             command = _command_with(spec, options) if installed else None
-        files = {} if command else {"job.yaml": spec.as_yaml(defaults=False)}
+        files = {} if command else {"job.yaml": spec.as_yaml(defaults=False, passwords=True)}
         command = command or f"{_CURATE} job.yaml {options}"
         return self._start(command, spec.output, files, [*_our_code(installed), *own], id, environment)
 
@@ -367,7 +367,7 @@ def absolute_paths(spec: Spec) -> Spec:
 def _command_with(spec: Spec, options: str = "--address auto") -> str | None:
     """The shell's command that carries the spec itself; None where that would be too long."""
     # In the YAML of a mapping every line is a key or is indented, so none is the word that ends it.
-    command = f"{_CURATE} - {options} <<'END'\n{spec.as_yaml(defaults=False)}END\n"
+    command = f"{_CURATE} - {options} <<'END'\n{spec.as_yaml(defaults=False, passwords=True)}END\n"
     return command if len(command.encode()) <= _COMMAND_BYTES else None
 
 

@@ -23,15 +23,20 @@ class Outage:
     Args:
         retried: how many of the run's videos have failed before. That these fail again says nothing new.
         curated: returns a few videos of earlier runs, given how their paths or URLs begin.
+        address: returns a video's URL with its password.
     """
 
     COLUMNS = ("source_uri", "status", "reason", "message")
 
     def __init__(
-        self, resources: Resources, retried: int = 0, curated: Callable[[str], Sequence[str]] = lambda start: ()
+        self,
+        resources: Resources,
+        retried: int = 0,
+        curated: Callable[[str], Sequence[str]] = lambda start: (),
+        address: Callable[[str], str] = str,
     ) -> None:
         self._limit, self._retried = resources.failures_in_a_row, retried
-        self._curated = cache(curated)
+        self._curated, self._address = cache(curated), address
         self._reason: str | None = None
         self._failures = self._others = 0
         self._last_good: str | None = None
@@ -55,7 +60,7 @@ class Outage:
             self._failures = self._others = 0
             # A list that is sorted by site has long runs of a dead one.
             read_before = [self._last_good] if self._last_good else self._curated(_store_of(uri))
-            if self._reason == "internal_error" or all(map(input_problem, read_before)):
+            if self._reason == "internal_error" or all(map(input_problem, map(self._address, read_before))):
                 raise JobFailed(self._message(row["message"]))
 
     def _message(self, last: str) -> str:

@@ -1,20 +1,26 @@
 """What opens a private store stays out of all that people read or publish. The secrets here are made up."""
 
+import base64
 import json
 import logging
 import shutil
+import tarfile
 
 import pytest
 from click.testing import CliRunner
 
 import clipmill
 from curation.dataset.structured_log import JsonLines
-from curation.url_secrets import without_secrets
+from curation.fetch.passwords import Passwords
+from curation.url_secrets import has_secrets, without_passwords, without_secrets
 from pipelines.api.whole_job import curate
+from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.errors import Refused
 from pipelines.export.shards import _samples
 from pipelines.export.shards.write import export
+from pipelines.inputs.found import Found
+from pipelines.store.rename import rename_sources
 from pipelines.trainers.run import Order, export_for
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
@@ -138,3 +144,107 @@ def test_errors_and_logs_leave_them_out(served, tmp_path):
     record = logging.makeLogRecord({"msg": f"read {url}", "ids": {"source_uri": url}})
     assert json.loads(JsonLines().format(record))["source_uri"] == f"{served[1].url}/no.csv"
     assert SECRET not in JsonLines().format(record)
+
+
+@pytest.mark.parametrize(
+    ("given", "stored"),
+    [
+        ("https://me:p@ss@h/a.mp4", "https://me:***@h/a.mp4"),
+        ("sftp://me:se/cr+et@h/a.mp4", "sftp://me:***@h/a.mp4"),
+        ("https://token@h/a.mp4", "https://3c469e9d:***@h/a.mp4"),
+        ("https://h/get?id=7&Password=x%26y&n=2", "https://h/get?id=7&Password=***&n=2"),
+        ("tar://a@b.mp4::https://me:pw@h/0.tar", "tar://a@b.mp4::https://me:***@h/0.tar"),
+    ],
+)
+def test_passwords_are_hidden_and_restored(given, stored):
+    passwords = Passwords()
+    passwords.hide("https://me:another@h/b.mp4")
+    assert (passwords.hide(given), without_passwords(stored), passwords.restore(stored)) == (stored, stored, given)
+    assert (has_secrets(given), has_secrets(stored)) == (True, False)
+
+
+class PrivateSite:
+    """Videos, a list of them and an archive, which are served only with the present password."""
+
+    def __init__(self, root):
+        self.password, self.refused = SECRET, []
+        for video in range(4):
+            write_video(root / f"{video}.mp4", video)
+        shutil.copy(root / "0.mp4", root / "copy.mp4")
+        with tarfile.open(root / "more.tar", "w") as archive:
+            archive.add(root / "2.mp4", "2.mp4")
+        poster = f"https://ann:{SECRET}@example.org/a.jpg"
+        (root / "list.csv").write_text("url,poster\n" + "".join(f"{n}.mp4,{poster}\n" for n in (0, "copy", 1, "gone")))
+
+    def check(self, request):
+        if request.headers["Authorization"] == f"Basic {base64.b64encode(f'ann:{self.password}'.encode()).decode()}":
+            return False
+        self.refused.append(request.path)
+        return request.answer(401)
+
+    def url(self, name):
+        return f"{self.server.url.replace('://', f'://ann:{self.password}@')}/{name}"
+
+    def run(self, *words):
+        """Return what the command prints, and the videos that it downloads."""
+        self.server.requests.clear()
+        result = CliRunner().invoke(main, list(map(str, words)))
+        assert (result.exit_code, self.refused) == (0, []), result.output
+        assert SECRET not in result.output
+        downloads = {path for _, method, path in self.server.requests if method == "GET" and ".mp4" in path}
+        return result.output, downloads - {"/gone.mp4"}  # which the listing asks for
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.chdir(tmp_path)
+    site = PrivateSite(tmp_path)
+    with web_server(tmp_path, site.check) as site.server, in_process():
+        site.curate = ["curate", "-o", "out", "--set", "scores.text=off", "--preset", "none"]
+        site.run(*site.curate, site.url("list.csv"))
+        yield site
+
+
+def statuses(out):
+    return sorted(Dataset(out).sources()["status"].to_pylist())
+
+
+def test_no_file_has_a_password_while_a_dataset_resumes_grows_and_loses_a_video(site, tmp_path, monkeypatch):
+    out = tmp_path / "out"
+    assert (statuses(out), leaks(out)) == (["duplicate", "failed", "ok", "ok"], set())
+    assert site.run(*site.curate, site.url("list.csv"))[1] == set()
+    assert site.run("curate", "out/job.yaml")[1] == set()
+    site.run("curate", site.url("more.tar"), "-o", "out", "--add")
+    site.run("remove", "out", site.url("1.mp4"), "--yes")
+    site.password = f"{SECRET}-changed"
+    assert site.run("curate", site.url("list.csv"), site.url("more.tar"), "-o", "out", "--add")[1] == set()
+    site.run("score", "out")
+    (tmp_path / "mine.csv").write_text(f"clip_id,page\n{Dataset(out).clips()['clip_id'][0]},{site.url('a.html')}\n")
+    site.run("join", "out", "mine.csv")
+    site.run("merge", "out", "-o", "all")
+    assert (statuses(out).count("ok"), leaks(out), leaks(tmp_path / "all")) == (2, set(), set())
+    assert {path.stat().st_mode & 0o77 for path in tmp_path.glob("config/clipmill/passwords/*")} == {0}
+
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "somebody else"))
+    said, _ = site.run("curate", site.url("3.mp4"), "-o", "out", "--add")
+    assert "list.csv is left out: a dataset stores no password" in " ".join(said.split())
+    assert (statuses(out).count("ok"), leaks(out)) == (3, set())
+
+
+def test_the_next_job_takes_the_passwords_out_of_an_old_dataset_and_keeps_its_clips(site, tmp_path, monkeypatch):
+    out = tmp_path / "out"
+    site.run("remove", "out", "1.mp4", "--yes")
+    before = Dataset(out).clips().select(["clip_id", "source_uri"])
+    rows = Dataset(out).sources().to_pylist()
+    versions = {row["source_uri"]: row["file_version"] for row in rows}
+    whole = {uri: Found(uri.replace("***", SECRET), None, None, version) for uri, version in versions.items()}
+    rename_sources(Dataset(out), whole)
+    for name in ("job.yaml", "removed.jsonl"):
+        (out / name).write_text((out / name).read_text().replace("***", SECRET))
+    (out / "format.json").unlink()
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "after the upgrade"))
+    assert leaks(out) == {"job.yaml", "removed.jsonl", "clips", "sources"}
+    assert len(clipmill.open(out)) == len(before)
+    assert site.run("curate", "-o", "out", "--add")[1] == set()
+    assert (Dataset(out).clips().select(["clip_id", "source_uri"]), leaks(out)) == (before, set())
