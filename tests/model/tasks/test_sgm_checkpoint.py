@@ -16,7 +16,7 @@ from model.tasks.random_model import tiny_random_model
 from model.training.run_file.config_file import parse_config
 from model.video_io import from_bytes
 
-pytestmark = pytest.mark.filterwarnings("ignore::model.tasks.FrameCountWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::model.tasks.sampling.FrameCountWarning")
 
 
 def frames_of(model: VideoModel, seed: int = 23) -> Tensor:

@@ -19,7 +19,7 @@ from tests.model.tasks import published_directory
 # rounding error becomes another video.
 FRAMES, HEIGHT, WIDTH, STEPS = 3, 128, 128, 2
 
-pytestmark = pytest.mark.filterwarnings("ignore::model.tasks.FrameCountWarning")
+pytestmark = pytest.mark.filterwarnings("ignore::model.tasks.sampling.FrameCountWarning")
 
 
 @pytest.fixture(scope="module")

@@ -128,14 +128,9 @@ def test_a_dataset_on_an_object_store_is_listed_and_edited(root: Path, s3_bucket
     remote, first = Dataset(f"{s3_bucket}/videos"), ids(root)[0]
     for path in filter(Path.is_file, root.rglob("*")):
         remote.storage.write(str(path.relative_to(root)), path.read_bytes())
-    late = Edits(remote)
-
-    def overtaken() -> dict[tuple[str, str], str]:
-        if not late.changes:
-            run("edit", "caption", remote, first, "A zebra")
-        return {("caption", first): f"{late.value('caption', first)} grazes."}
-
-    late.commit("append", overtaken)
+    late = Edits(remote).refresh()
+    run("edit", "caption", remote, first, "A zebra")
+    late.commit("append", lambda: {("caption", first): f"{late.value('caption', first)} grazes."})
     run("edit", "keep", remote, "--search", "zebra")
     (clip,) = listed(remote, "--verdict=kept by hand", "--sort=codec")
     assert (clip["clip_id"], clip["caption"], clip["codec"]) == (first, "A zebra grazes.", "h264")

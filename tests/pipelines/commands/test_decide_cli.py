@@ -4,6 +4,7 @@ import json
 import shutil
 import subprocess
 import sys
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -115,15 +116,19 @@ def test_the_rules_and_the_clips_of_two_that_save_at_once_do_not_mix(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = Storage.write
+    other = threading.Thread(target=decide, args=(str(root), {"motion.coarse": {"min": 1e9}}, "raced"))
 
     def overtaken(storage: Storage, name: str, data: bytes) -> None:
-        """Another process saves the same decision just before the YAML file of the first is written."""
-        monkeypatch.undo()
-        decide(str(root), {"motion.coarse": {"min": 1e9}}, "raced")
+        """Somebody else saves the same decision just before the YAML file of the first is written."""
+        if name == "decisions/raced.yaml":
+            monkeypatch.undo()
+            other.start()
+            other.join(1)
         write(storage, name, data)
 
     monkeypatch.setattr(Storage, "write", overtaken)
     decide(str(root), {}, "raced")
+    other.join()
     said = yaml.safe_load(files(root, "raced")[0])
     assert said == decide_module.read_decision(Dataset(root), "raced")
     assert said["clips"]["kept"] == len(kept(root, "raced")) == 0
