@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import Any
 
 import yaml
@@ -15,6 +16,7 @@ from curation.url_secrets import without_secrets
 
 _LOADER: type[yaml.SafeLoader] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _DEPTH = 32  # nothing that is read here needs a tenth of it, and readers that call themselves have an end
+_ALIASED_CHARACTERS = 1_000_000
 _FENCES = ("```", "~~~")
 _COMMENT = re.compile(r"(^|[ \t])#.*")
 _NON_BREAKING = "[\u00a0\u2007\u202f]"
@@ -27,7 +29,7 @@ def read_yaml(text: bytes | str, *, aliases: bool = True) -> Any:
     """The data of a YAML text. Raises ValueError, in one line, for what is not YAML or has a key twice.
 
     Args:
-        aliases: whether `*name` may stand for a value. From a stranger it may not: a small text can mean a huge value.
+        aliases: whether `*name` may stand for a value.
     """
     try:
         text = text.decode("utf-8") if isinstance(text, bytes) else text
@@ -87,7 +89,7 @@ def _texts(data: Any) -> Iterator[str]:
     while waiting:
         value = waiting.pop()
         if id(value) in seen:
-            continue  # through an alias, a list can contain itself
+            continue  # a program's list can contain itself
         seen.add(id(value))
         if isinstance(value, str):
             yield value
@@ -97,14 +99,43 @@ def _texts(data: Any) -> Iterator[str]:
             waiting += value
 
 
+@dataclass
+class _Extent:
+    """What a value measures once its aliases are written out."""
+
+    anchor: str | None = None
+    characters: int = 1
+    depth: int = 0
+
+
 def _check_events(text: str, aliases: bool) -> None:
-    depth = 0
+    """Raise ValueError for a text that is too deep or too large with its aliases written out, as merge keys do."""
+    unclosed, anchored, added = [_Extent()], dict[str | None, _Extent](), 0
     for event in yaml.parse(text, Loader=_LOADER):
-        if isinstance(event, yaml.AliasEvent) and not aliases:
-            raise ValueError("aliases are not accepted")
-        depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
-        if depth > _DEPTH:
+        if isinstance(event, yaml.CollectionStartEvent):
+            unclosed.append(_Extent(event.anchor, depth=1))
+            value = _Extent()
+        elif isinstance(event, yaml.CollectionEndEvent):
+            value = unclosed.pop()
+        elif isinstance(event, yaml.ScalarEvent):
+            value = _Extent(event.anchor, len(event.value) + 1)
+        elif isinstance(event, yaml.AliasEvent):
+            if not aliases:
+                raise ValueError("aliases are not accepted")
+            if any(each.anchor == event.anchor for each in unclosed):
+                raise ValueError(f"the value &{event.anchor} contains itself")
+            value = anchored.get(event.anchor, _Extent())  # the loader names one that is not defined
+            added += value.characters
+        else:
+            continue
+        anchored[value.anchor] = value
+        unclosed[-1].characters += value.characters
+        unclosed[-1].depth = max(unclosed[-1].depth, value.depth + 1)
+        if len(unclosed) - 1 + value.depth > _DEPTH:
             raise ValueError("nested too deep")
+        if added > _ALIASED_CHARACTERS:
+            limit = f"the limit of {_ALIASED_CHARACTERS:,} characters"
+            raise ValueError(f"its aliases (*) and merge keys (<<) add more than {limit}; write the values out")
 
 
 def _check_keys(root: yaml.Node) -> None:

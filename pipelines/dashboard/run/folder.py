@@ -7,15 +7,13 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any, NamedTuple
 
-import yaml
-
+from curation.data_files import read_yaml
 from curation.runs.files import NOTICES
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 
 _RUN_FILES = ("config.yaml", "run.yaml")  # the service writes the second, before the trainer starts
 _RESULTS = ("model", "lora")
-_Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 class RunError(OSError):
@@ -80,10 +78,10 @@ class RunFolder:
                 names = tuple(sorted(names, key=self.storage.modified_at, reverse=True))
         for name in names:
             try:
-                return dict(yaml.load(self.storage.read(name), _Loader))
+                return dict(read_yaml(self.storage.read(name)))
             except FileNotFoundError:
                 continue
-            except (yaml.YAMLError, ValueError, TypeError):
+            except (ValueError, TypeError):
                 raise self._damaged(name) from None
         return {}
 

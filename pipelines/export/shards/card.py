@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 import yaml
 
 from curation.clips.mask import MASK
+from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND, scores_of
 from curation.dataset.shard_listing import inside, shard_id, version_of
 from curation.fetch.content_credentials import SOURCE_TYPE
@@ -255,9 +256,9 @@ def override_of(edited_card: str, current: dict[str, Any]) -> bytes:
     """`current`, for beside an edited card, whose own `configs` stay but for the hash."""
     (ours,) = current["configs"]
     try:
-        theirs = yaml.safe_load(edited_card.split("---\n")[1])["configs"]
+        theirs = read_yaml(edited_card.split("---\n")[1])["configs"]
         configs = [each | {"description": ours["description"]} for each in theirs]
-    except (yaml.YAMLError, LookupError, TypeError):
+    except (ValueError, LookupError, TypeError):
         configs = [ours]
     return yaml.safe_dump(current | {"configs": configs}, sort_keys=False, default_flow_style=None).encode()
 
