@@ -8,12 +8,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from fractions import Fraction
 
-from PIL import Image, ImageOps
+from PIL import ImageOps
 
 from curation.errors import CannotDecode
 from curation.fetch.input_policy import from_environment
 from curation.fetch.location import file_system
 from curation.fetch.member import Member
+from curation.images import ExtremeImage, open_image
 
 _FRAME = re.compile(r"(?!\.)(.*?)(\d{1,12})(\D*\.(?:jpe?g|png|webp|bmp|tiff?))", re.I | re.S)
 _COPIED = {"JPEG": "mjpeg", "PNG": "png"}
@@ -61,7 +62,9 @@ def write_video(member: Member, fps: float, path: str) -> int:
             size += len(data)
             try:
                 data, codec, shape = _packet(data, codec)
-            except (OSError, SyntaxError, ValueError, Image.DecompressionBombError) as error:
+            except ExtremeImage as error:
+                raise CannotDecode("frame_too_large", f"{member.archive}/{name}: {error}") from error
+            except (OSError, SyntaxError, ValueError) as error:
                 raise CannotDecode("not_a_video", f"{member.archive}/{name}: not a readable image ({error})") from error
             if stream is None:
                 stream = out.add_mux_stream(codec, rate, width=shape[0], height=shape[1], time_base=1 / rate)
@@ -80,7 +83,7 @@ def _rate(fps: float) -> Fraction:
 
 def _packet(data: bytes, codec: str | None) -> tuple[bytes, str, tuple[int, int]]:
     """A frame in the sequence's codec, which its first frame decides; with that codec, and the frame's size."""
-    with Image.open(io.BytesIO(data)) as image:
+    with open_image(io.BytesIO(data), may_be_thin=True) as image:
         upright = image.format == "PNG" or image.getexif().get(_ORIENTATION, 1) == 1
         own = _COPIED.get(image.format or "") if upright else None
         if own is not None and codec in (None, own):

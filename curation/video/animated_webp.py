@@ -6,9 +6,10 @@ from fractions import Fraction
 from functools import lru_cache
 
 import av
-from PIL import Image, ImageSequence
+from PIL import ImageSequence
 
 from curation.errors import CannotDecode
+from curation.images import open_image
 from curation.plural import plural
 
 _MOST_PIXELS = 10**9  # of all frames, which are held in memory: 480 frames of 1080p
@@ -25,7 +26,7 @@ def as_video(path: str) -> io.BytesIO:
 @lru_cache(maxsize=1)  # a video is opened once for each pass
 def _converted(path: str, *version: int) -> bytes:
     video = io.BytesIO()
-    with Image.open(path, formats=["WEBP"]) as image, av.open(video, "w", format="nut") as out:
+    with open_image(path, ["WEBP"], may_be_thin=True) as image, av.open(video, "w", format="nut") as out:
         frames = getattr(image, "n_frames", 1)
         if frames * image.width * image.height > _MOST_PIXELS:
             size = f"{plural(frames, 'frame')} of {image.width}x{image.height}"

@@ -6,10 +6,10 @@ from typing import Any
 
 import av
 from av.video.stream import VideoStream
-from PIL.Image import DecompressionBombError
 
 from curation.errors import CannotDecode
 from curation.fetch.signature import is_animated_webp
+from curation.images import ExtremeImage
 from curation.video._format import DECODER_LIMIT
 from curation.video.animated_webp import as_video
 
@@ -65,7 +65,9 @@ def open_video(
         raise CannotDecode("unreadable", f"{path}: permission denied") from error
     except IsADirectoryError as error:
         raise CannotDecode("not_a_file", f"{path}: is a folder") from error
-    except (av.error.FFmpegError, OSError, EOFError, DecompressionBombError) as error:
+    except ExtremeImage as error:
+        raise CannotDecode("frame_too_large", f"{path}: {error}") from error
+    except (av.error.FFmpegError, OSError, EOFError) as error:
         if head.startswith(_LFS_POINTER):
             raise CannotDecode(
                 "not_a_video", f"{path}: a Git LFS pointer; get the video with `git lfs pull`"

@@ -22,6 +22,7 @@ import numpy as np
 from PIL import ExifTags, Image, ImageCms
 
 from curation.clips.mask import Mask, draw_mask
+from curation.images import ExtremeImage, open_image
 from curation.plural import plural
 from curation.video.color import shown_frames, to_rgb
 
@@ -38,8 +39,6 @@ _TRANSPOSITIONS = {
 """By EXIF's orientation. Pillow's `exif_transpose` writes all tags again, and fails for those of an unusual type."""
 _TURNED_ORIENTATIONS = (5, 6, 7, 8)  # by a quarter turn
 _OF_DAMAGED_IMAGES = (OSError, ValueError, SyntaxError, TypeError, struct.error)  # Pillow raises all of these
-_MOST_PIXELS = 120_000_000  # a phone's 108 megapixels are below, and take about 1.5 GB to read
-_MOST_ASPECT = 32  # of the long side to the short one; a panorama has up to 10
 _WITHOUT_PROBE = {
     "codec_whitelist": "none"
 }  # opening a file decodes its first keyframe, which is most of an image's cost
@@ -389,17 +388,12 @@ def _orientation(image: Image.Image) -> int:
 def _opened_image(source: str | Path | IO[bytes]) -> Iterator[Image.Image]:
     """Open an image, and turn Pillow's errors in the block into CannotRead."""
     try:
-        with Image.open(source) as opened:
-            width, height = opened.size
-            if width * height > _MOST_PIXELS:
-                raise CannotRead(f"too large ({width}x{height}); scale it down to {_MOST_PIXELS // 10**6} megapixels")
-            if max(width, height) > _MOST_ASPECT * min(width, height):
-                raise CannotRead(f"too thin ({width}x{height}); crop it to at most {_MOST_ASPECT} to 1")
+        with open_image(source) as opened:
             yield opened
     except FileNotFoundError:
         raise
-    except Image.DecompressionBombError as error:
-        raise CannotRead(f"too large ({error}); scale it down first") from error
+    except ExtremeImage as error:
+        raise CannotRead(str(error)) from error
     except _OF_DAMAGED_IMAGES as error:
         if _is_heic(source):
             raise CannotRead("a HEIC photo, which cannot be read; convert it to JPEG or PNG") from error

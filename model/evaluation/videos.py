@@ -14,6 +14,7 @@ import av
 import numpy as np
 from PIL import Image
 
+from curation.images import ExtremeImage, open_image
 from curation.plural import agreeing, plural
 from curation.video.color import shown_frames, to_rgb
 from model.data.decode import Frames, turned
@@ -161,8 +162,8 @@ def _pngs(folder: Path, frames: int | None, fps: float | None) -> tuple[list[np.
         raise EvaluationError(f"{folder}: PNGs have no times, so none can be taken at a rate; leave --fps out")
     paths = sorted(each for each in folder.iterdir() if _PNG.fullmatch(each.name))[:frames]
     try:
-        return [np.asarray(Image.open(path).convert("RGB")) for path in paths], 0.0
-    except OSError as error:
+        return [np.asarray(open_image(path).convert("RGB")) for path in paths], 0.0
+    except (OSError, ExtremeImage) as error:
         raise EvaluationError(f"{folder}: an image cannot be read ({error})") from error
 
 

@@ -6,10 +6,9 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import IO
 
-from PIL import Image
-
 from curation.fetch.input_policy import Forbidden, from_environment
 from curation.fetch.signature import HEAD_BYTES, VIDEO_SUFFIXES, is_animated_webp, is_film
+from curation.images import open_image
 
 _KINDS = 6
 
@@ -85,7 +84,7 @@ def _is_animation(head: bytes, file: IO[bytes]) -> bool:
     if not head.startswith(b"GIF8") and not (head.startswith(b"\x89PNG") and (b"acTL" in head or b"IDAT" not in head)):
         return False
     try:
-        with Image.open(file, formats=["GIF", "PNG"]) as image:
+        with open_image(file, ["GIF", "PNG"], may_be_thin=True) as image:
             return bool(getattr(image, "is_animated", False))
     except Exception:  # Pillow's errors for damaged images are of many kinds
         return False

@@ -28,6 +28,7 @@ from PIL import Image, ImageOps, UnidentifiedImageError
 
 from curation.advice import Advised, prefixed
 from curation.errors import CannotScore
+from curation.images import open_image
 from curation.scorers.captions.kinds import CAPTIONS
 from curation.scorers.captions.merge import content_words
 from curation.scorers.concepts.calibration import unit
@@ -274,14 +275,14 @@ def read_picture(file: str | BinaryIO, name: str) -> np.ndarray:
     """The RGB frame (H, W, 3) of a picture, upright, not much larger than the models look at it. Raises DatasetError,
     which calls the file `name`."""
     try:
-        with Image.open(file) as picture:
+        with open_image(file) as picture:
             picture.draft("RGB", (_PICTURE_PX, _PICTURE_PX))  # a JPEG is decoded at about this size
             upright = ImageOps.exif_transpose(picture).convert("RGB")
     except FileNotFoundError:
         raise DatasetError(f"{name} is neither the id of a clip nor an image") from None
     except UnidentifiedImageError:
         raise DatasetError(f"{name} is not an image that can be read") from None
-    except (OSError, SyntaxError, ValueError, Image.DecompressionBombError) as error:  # SyntaxError: a broken PNG
+    except (OSError, SyntaxError, ValueError) as error:  # SyntaxError: a broken PNG
         raise DatasetError(f"{name} cannot be read as an image: {error}") from None
     scale = _PICTURE_PX / min(upright.size)
     if scale < 1:

@@ -10,9 +10,8 @@ from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple
 
-from PIL import Image
-
 from curation.dataset.trigger_word import model_text
+from curation.images import ExtremeImage, open_image
 from curation.runs.sample_files import PROGRESS, SampleOrder
 from curation.storage.storage import Storage
 from pipelines.dashboard.run import kept_steps, read_status
@@ -107,8 +106,10 @@ def is_stuck(sample: Record, folder: Storage) -> bool:
 def _check_image(image: bytes) -> None:
     """Only its header is read here."""
     try:
-        size = Image.open(io.BytesIO(image), formats=("JPEG", "PNG")).size
-    except (OSError, ValueError, Image.DecompressionBombError):
+        size = open_image(io.BytesIO(image), ("JPEG", "PNG")).size
+    except ExtremeImage as error:
+        raise JobError(422, f"image: {error}") from None
+    except (OSError, ValueError):
         size = None
     if size is None or max(size) > _LONGEST_SIDE_PX:
         raise JobError(422, f"image: a JPEG or PNG of at most {_LONGEST_SIDE_PX} pixels a side is needed")
