@@ -9,6 +9,10 @@ Mark = Literal[".", ","]
 EXACT_FLOATS = 2**53
 """From here on, neighbouring integers can be the same float64."""
 
+INFINITE = frozenset(sign + word for sign in ("", "+", "-", "\u2212") for word in ("inf", "infinity", "\u221e"))
+"""In lower case. Such a cell is a number, but is stored as null, like an infinite float of a Parquet file."""
+
+_FULL_WIDTH = {ord(each) + 0xFEE0: each for each in "0123456789.,+-eE"}  # as Chinese and Japanese keyboards type them
 _SPACES = " \xa0\u202f\u2009'\u2019"  # they group thousands with either mark
 
 
@@ -31,6 +35,10 @@ def is_large_integer(value: object) -> bool:
     return isinstance(value, int) and abs(value) >= EXACT_FLOATS
 
 
+def with_ascii_digits(text: str) -> str:
+    return text if text.isascii() else text.translate(_FULL_WIDTH)
+
+
 def read_number(text: str, mark: Mark) -> int | float | None:
     """The number that the text is with this decimal mark, if it is one."""
     if not _PATTERNS[mark].fullmatch(text):
@@ -41,5 +49,6 @@ def read_number(text: str, mark: Mark) -> int | float | None:
 
 def number_of(text: str, mark: Mark = ".") -> int | float | None:
     """The same with either mark. `mark` decides only for a text such as `1,234`, which is a number with both."""
+    text = with_ascii_digits(text)
     number = read_number(text, mark)
     return read_number(text, "," if mark == "." else ".") if number is None else number

@@ -12,7 +12,7 @@ from curation.dataset.schema import CLIPS
 from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.lists.layout import plain_name
-from curation.lists.numbers import Mark, is_large_integer, read_number
+from curation.lists.numbers import INFINITE, Mark, is_large_integer, read_number, with_ascii_digits
 from curation.rules.columns import BUILT_IN, RESERVED
 
 MOST_COLUMNS = 256
@@ -69,6 +69,8 @@ class Columns:
             if name is not None and (value := self._scalar(key, cell)) is not None:
                 while name in found:  # `Title` beside `title`
                     name += "_2"
+                if name not in _DECLARATIONS.values() and not self._has_room_for(name):
+                    continue
                 found[name], kind = value, self._types.get(name)
                 if kind != "text":
                     self._types[name] = widest(kind, self._type(name, value, has_semicolons))
@@ -125,9 +127,11 @@ class Columns:
             return "number"
         if name == OPT_OUT and value == "none":  # the directive of X-Robots-Tag, and no missing value
             return "text"
-        text = str(value).lower()
+        text = with_ascii_digits(str(value).lower())
         point = read_number(text, ".")
         comma = point if text.isdecimal() else read_number(text, ",")
+        if text in INFINITE:
+            return "number"
         if point is None and comma is None:
             return None if text in MISSING else "boolean" if text in ("true", "false") else "text"
         if is_large_integer(point):
@@ -151,13 +155,17 @@ class Columns:
         while name in self._taken or name.startswith("caption_") or name[:1].isdigit():
             name = f"source_{name}"
         wanted = bool(plain) and (self._keep is None or not self._keep.isdisjoint((name, plain, plain_name(key))))
-        if wanted and name not in self._types and len(self._types) >= MOST_COLUMNS:
-            self._say(f"the inputs have more than the limit of {MOST_COLUMNS} columns; choose some with input.columns")
-            return None
+        wanted = wanted and self._has_room_for(name)
         if wanted:
             self._types.setdefault(name, "text" if _TEXTS.fullmatch(name) else None)
         self._names[key] = name if wanted else None
         return self._names[key]
+
+    def _has_room_for(self, name: str) -> bool:
+        if name in self._types or len(self._types) < MOST_COLUMNS:
+            return True
+        self._say(f"the inputs have more than the limit of {MOST_COLUMNS} columns; choose some with input.columns")
+        return False
 
     def _scalar(self, key: str, cell: Any) -> str | float | bool | None:
         if cell is None or isinstance(cell, bytes) or cell != cell:

@@ -125,3 +125,21 @@ def test_milliseconds_that_could_be_two_times_are_refused(tmp_path: Path) -> Non
     (tmp_path / "list.csv").write_text('uri,start_ms,end_ms\na.mp4,0,"2,500"\n')
     with pytest.raises(InputError, match="line 2: '2,500' ms could be two times"):
         described(tmp_path / "list.csv")
+
+
+@pytest.mark.parametrize(
+    ("cells", "values"),
+    [
+        (["4.5", "inf", "-Infinity", "+INF", "\u221e"], [4.5, None, None, None, None]),
+        (["inf", "3"], [None, 3.0]),
+        (["\uff11\uff12", "3"], [12, 3]),
+        (["1.5", "\uff0d\uff14\uff0e\uff15", "\uff11\uff0c\uff12\uff13\uff14.5"], [1.5, -4.5, 1234.5]),
+        (["\uff10\uff10\uff17", "\uff11"], ["\uff10\uff10\uff17", "\uff11"]),
+        (["inf", "sup"], ["inf", "sup"]),
+    ],
+)
+def test_infinity_and_full_width_digits_are_numbers(tmp_path: Path, cells: list[str], values: list[object]) -> None:
+    (tmp_path / "list.csv").write_text("uri,score\n" + "".join(f"{n}.mp4,{cell}\n" for n, cell in enumerate(cells)))
+    found = described(tmp_path / "list.csv")
+    scores = [found[f"{tmp_path}/{n}.mp4"][0][2]["score"] for n in range(len(cells))]
+    assert list(map(repr, scores)) == list(map(repr, values))
