@@ -43,3 +43,12 @@ def test_commands_take_nothing_from_a_neighbour_that_the_name_would_match(tmp_pa
         shutil.rmtree(folder / "videos")
         Image.new("RGB", (8, 8)).save(folder / "a.png")
     assert find_shards([str(own)]) == [f"{own}/"]
+
+
+@pytest.mark.usefixtures("without_reports")
+def test_a_warning_has_the_whole_name_of_a_file(tmp_path):
+    write_short_films(tmp_path / "videos", 1)
+    (tmp_path / f"videos/{NAME}.pdf").touch()
+    with in_process():
+        said = run("curate", tmp_path / "videos", "-o", tmp_path / "out", "--preset=none", "--set=scores.text=off")
+    assert f"({NAME}.pdf)" in said
