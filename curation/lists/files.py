@@ -5,7 +5,7 @@ import io
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import IO, Any
+from typing import IO, Any, cast
 
 from curation.lists.encodings import encoding_of, is_unicode
 
@@ -39,8 +39,12 @@ def open_list(
         most_bytes = most_bytes or expanded_limit(file.seek(0, io.SEEK_END))
         file.seek(0)
         try:
-            with open_list(gzip.GzipFile(fileobj=file), name, say, page, most_bytes) as inside:  # type: ignore[arg-type]
+            expanded = cast(IO[bytes], gzip.GzipFile(fileobj=file))
+            _check_whole(Limited(expanded, suffix in _JSON, most_bytes))
+            with open_list(expanded, name, say, page, most_bytes) as inside:
                 yield inside
+        except TooLarge as error:
+            raise ListError(f"{name}: {error}") from None
         except (EOFError, OSError, zlib.error) as error:
             raise ListError(f"{name}: not a whole gzip file ({error})") from None
     elif head == b"PAR1" or suffix == "parquet":
@@ -49,13 +53,20 @@ def open_list(
         yield "workbook", file
     else:
         try:
-            limited = io.BufferedReader(Limited(file, suffix in _JSON, most_bytes), 1 << 16)
+            limited = io.BufferedReader(Limited(file, suffix in _JSON), 1 << 16)
             with _decoded(limited, name, say, page) as text:
                 yield "json" if suffix in _JSON else "playlist" if suffix in _PLAYLISTS else "text", text
         except UnicodeError as error:
             raise ListError(f"{name}: not a readable list ({error})") from None
         except TooLarge as error:
             raise ListError(f"{name}: {error}") from None
+
+
+def _check_whole(file: "Limited") -> None:
+    """Meet the limits at the speed of decompression, which is many times that of parsing."""
+    while file.read(1 << 20):
+        pass
+    file.seek(0)
 
 
 def _decoded(file: IO[bytes], name: str, say: Callable[[str], None], page: str | None) -> io.TextIOWrapper:
@@ -83,6 +94,11 @@ JSON_BYTES = 512 << 20
 """Of a list that is one JSON array, which is parsed whole."""
 EXPANSION, ALWAYS_BYTES = 200, 256 << 20
 """Compressed data may expand by this factor, or to this size, whichever is more."""
+EMPTY_LINES = 2_000_000  # a spreadsheet may save all of its 1,048,576 rows
+_SHORT_LINE_BYTES = 16  # longer empty lines cost no more than rows do
+_NO_CONTENT = b' \t\r\n,;|"\0'
+WIDEST = 50_000
+"""Columns of a list. A spreadsheet has 16,384."""
 
 
 class TooLarge(ValueError):
@@ -93,10 +109,16 @@ def expanded_limit(compressed_bytes: int) -> int:
     return max(ALWAYS_BYTES, EXPANSION * compressed_bytes)
 
 
+def check_width(columns: int, name: str) -> None:
+    """Raise ListError for a list with too many columns."""
+    if columns > WIDEST:
+        raise ListError(f"{name}: has more than the limit of {WIDEST:,} columns; save only those that you need")
+
+
 class Limited(io.RawIOBase):
     """A text file whose reads raise TooLarge. Closing it leaves the file open."""
 
-    def __init__(self, file: IO[bytes], is_json: bool, most_bytes: int | None) -> None:
+    def __init__(self, file: IO[bytes], is_json: bool, most_bytes: int | None = None) -> None:
         """`most_bytes`: of a file that is being decompressed."""
         self._file, self._most_bytes = file, most_bytes
         self._is_array = is_json and file.read(4096).lstrip(b"\xef\xbb\xbf\xff\xfe\0 \t\r\n").startswith(b"[")
@@ -112,7 +134,7 @@ class Limited(io.RawIOBase):
         return self._file.tell()
 
     def seek(self, offset: int, whence: int = 0) -> int:
-        self._line_bytes = 0
+        self._line_bytes = self._empty_lines = 0
         return self._file.seek(offset, whence)
 
     def readinto(self, buffer: Any) -> int:
@@ -120,6 +142,11 @@ class Limited(io.RawIOBase):
         buffer[: len(data)] = data
         line_end = max(data.rfind(b"\n"), data.rfind(b"\r"))
         self._line_bytes = len(data) + (self._line_bytes if line_end < 0 else -line_end - 1)
+        lines = max(data.count(b"\n"), data.count(b"\r"))
+        if lines * _SHORT_LINE_BYTES > len(data):
+            self._empty_lines += max(0, lines - len(data.translate(None, _NO_CONTENT)))  # at least so many
+        if self._empty_lines > EMPTY_LINES:
+            raise TooLarge(f"has more than the limit of {EMPTY_LINES:,} empty lines; delete them")
         if self._is_array and self.tell() > JSON_BYTES:
             raise TooLarge(f"a JSON array is limited to {JSON_BYTES >> 20} MiB; save it as JSON Lines or Parquet")
         if not self._is_array and self._line_bytes > LINE_BYTES:

@@ -360,11 +360,19 @@ def _text(cell: Any) -> str:
 
 def column_of(name: str, header: Sequence[str]) -> str | None:
     """The column of exactly this name, else the one in another case or spacing. Raises ValueError if there are two."""
-    found = [each for each in header if each == name]
-    found = found or [each for each in header if plain_name(each) == plain_name(name)]
+    alike = _by_plain_name(tuple(header)).get(plain_name(name), [])
+    found = [each for each in alike if each == name] or alike
     if len(found) > 1:
         raise ValueError(f"more than one column is called {name!r}; rename the others")
     return found[0] if found else None
+
+
+@lru_cache(16)  # a header is asked for hundreds of names
+def _by_plain_name(header: tuple[str, ...]) -> dict[str, list[str]]:
+    columns: dict[str, list[str]] = {}
+    for each in header:
+        columns.setdefault(plain_name(each), []).append(each)
+    return columns
 
 
 def _required(name: str, header: Sequence[str], key: str) -> str:

@@ -10,7 +10,6 @@ import json
 import logging
 import re
 import unicodedata
-import zipfile
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -22,19 +21,20 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
-from python_calamine import CalamineError, load_workbook
 
 from curation.fetch.signature import VIDEO_SUFFIXES
-from curation.lists.files import EXPANSION, LINE_BYTES, expanded_limit, open_list
+from curation.lists.files import LINE_BYTES, WIDEST, check_width, open_list
 from curation.lists.files import ListError as ListError
 from curation.lists.files import suffix_of as suffix_of
 from curation.lists.times import is_time, span_columns
+from curation.lists.workbooks import read_sheets
 from curation.plural import plural
 
 logger = logging.getLogger(__name__)
 csv.field_size_limit(max(csv.field_size_limit(), LINE_BYTES))  # one cell of Panda-70M holds all captions of a video
 
 _AT_ONCE = 10_000
+_CELLS_AT_ONCE = 4_000_000  # short rows are filled up to the header's width
 _TITLES = 20  # rows, at most, in which the header is looked for: people write a title and notes above it
 _HEAD_CHARACTERS = 1 << 16
 
@@ -66,6 +66,7 @@ class _Wanted(NamedTuple):
 
     def places(self, header: Sequence[str]) -> list[int | None]:
         """Where the columns stand. Raises NoColumn, with those that are there; ListError if one is there twice."""
+        check_width(len(header), self.name)
         found = [_place(column, header, self.name) for column in (*self.columns, *self.optional)]
         if None in found[: len(self.columns)]:
             there = ", ".join(each.strip() for each in header if each.strip())
@@ -151,13 +152,13 @@ def _header(rows: Sequence[Row], wanted: _Wanted) -> Row | None:
         return _cut_list_header(rows, wanted.name)
     names = {_plain(column) for column in wanted.columns}
     choices = (names, *({_plain(column)} for column in wanted.instead))
-    cells = [{_plain(cell) for cell in row[1]} for row in rows]
+    cells = [set(map(_plain, row[1][:WIDEST])) for row in rows]
     return next((row for each in choices for row, there in zip(rows, cells, strict=True) if each <= there), None)
 
 
 def _cut_list_header(rows: Sequence[Row], name: str) -> Row | None:
     """The row that names a start and an end, else the first. Bare numbers could be seconds or frames."""
-    header = next((row for row in rows if span_columns(row[1])), rows[0] if rows else None)
+    header = next((row for row in rows if span_columns(row[1][:WIDEST])), rows[0] if rows else None)
     if header and header[1][0].strip() and is_time(re.split(r"[\s,;|]", header[1][0].strip())[0]):
         raise ListError(f"{name}: has no header; add one such as start,end or start_frame,end_frame")
     return header
@@ -179,9 +180,15 @@ def in_parts(rows: Iterator[Row]) -> Iterator[Part]:
         yield lines, cells
 
 
+def _at_most(parts: Iterable[Part], count: int) -> Iterator[Part]:
+    for lines, rows in parts:
+        for start in range(0, len(rows), count):
+            yield lines[start : start + count], rows[start : start + count]
+
+
 def _pick(parts: Iterable[Part], places: Sequence[int | None]) -> Iterator[Part]:
     """The columns at these places, instead of rows. Short rows lack their last cells."""
-    for lines, rows in parts:
+    for lines, rows in _at_most(parts, _CELLS_AT_ONCE // max(1, len(places))):
         shortest = min(map(len, rows))
         yield lines, [
             [None] * len(rows) if at is None
@@ -207,6 +214,7 @@ def _text(text: io.TextIOWrapper, wanted: _Wanted) -> _Table:
     if headers:
         separator = max(headers, key=lambda each: len(headers[each][1]))
         after, header = headers[separator]
+        check_width(len(header), wanted.name)
     else:
         widest = _widest([row for each, rows in tables.items() if each == "\t" or not is_txt for row in rows])
         if not _is_bare(widest, wanted):
@@ -329,14 +337,7 @@ def _listed(whole: str, line: int) -> Iterator[tuple[int, Any]]:
 
 def _workbook(file: IO[bytes], wanted: _Wanted) -> _Table:
     """The rows of the first sheet that has the columns."""
-    if _expands_too_far(file):
-        raise ListError(f"{wanted.name}: expands to more than the limit of {EXPANSION} times its size; save it as .csv")
-    try:
-        book = load_workbook(file)  # type: ignore[arg-type]
-        sheets = [book.get_sheet_by_name(name).to_python(skip_empty_area=False) for name in book.sheet_names]
-    except CalamineError as error:
-        raise ListError(f"{wanted.name}: not a readable workbook ({error}); save it as .xlsx or .csv") from None
-    numbered = [[(line, list(map(_shown, row))) for line, row in enumerate(sheet, 1)] for sheet in sheets]
+    numbered = [list(enumerate(sheet, 1)) for sheet in read_sheets(file, wanted.name)]
     for rows in numbered:
         if header := _header(_filled_rows(rows), wanted):
             return _Table(header[1], in_parts(iter(rows[header[0] :])))
@@ -345,24 +346,11 @@ def _workbook(file: IO[bytes], wanted: _Wanted) -> _Table:
     return _Table(wanted.columns if _is_bare(widest, wanted) else widest, in_parts(iter(rows)))
 
 
-def _expands_too_far(file: IO[bytes]) -> bool:
-    try:
-        members = zipfile.ZipFile(file).infolist()
-    except (zipfile.BadZipFile, NotImplementedError, ValueError, OSError):  # an .xls, or calamine will say what it is
-        members = []
-    file.seek(0)
-    return sum(each.file_size for each in members) > expanded_limit(sum(each.compress_size for each in members))
-
-
-def _shown(cell: object) -> str:
-    """A cell as its sheet shows it: numbers are kept there with a fraction."""
-    return f"{cell:.0f}" if isinstance(cell, float) and cell.is_integer() else str(cell)
-
-
 def _parquet(file: IO[bytes], wanted: _Wanted) -> Iterator[pa.Table]:
     names, line = (*wanted.columns, *wanted.optional), 1
     try:
         stored = pq.ParquetFile(file, pre_buffer=False)  # no threads of Arrow's, for the reason that `arrow_file` gives
+        check_width(stored.metadata.num_columns, wanted.name)
         header = stored.schema_arrow.names
         there = {name: header[at] for name, at in zip(names, wanted.places(header), strict=True) if at is not None}
         for batch in stored.iter_batches(columns=list(there.values()), use_threads=False):

@@ -15,10 +15,11 @@ import pyarrow.parquet as pq
 from curation.fetch.parquet_footer import column_chunks
 from curation.fetch.signature import VIDEO_SUFFIXES
 from curation.lists import reader as lists
-from curation.lists.files import ListError, open_list
+from curation.lists.files import ListError, check_width, open_list
 from curation.lists.reader import NoColumn
 
 _PARQUET_ROWS = 10_000
+_MOST_NAMESAKES = 256  # no more columns are kept; a spreadsheet may save thousands without a name
 _FILE_BYTES = 512  # on average; some writers store names as bytes too
 
 
@@ -32,7 +33,10 @@ class Records(NamedTuple):
 
     def rows(self) -> Iterator[tuple[int, dict[str, Any]]]:
         """Each with its line. Of two columns with one name, the second gets the suffix `_2`."""
-        names = [name + "_2" * self.header[:place].count(name) for place, name in enumerate(self.header)]
+        names, before = [], Counter[str]()
+        for name in self.header:
+            names.append(name + "_2" * min(before[name], _MOST_NAMESAKES))
+            before[name] += 1
         columns = [each.to_pylist() if isinstance(each, pa.Array) else each for each in self.columns]
         for line, *cells in zip(self.lines, *columns, strict=True):
             yield int(line), dict(zip(names, cells, strict=True))
@@ -94,6 +98,7 @@ def _parquet(file: IO[bytes], name: str) -> Iterator[Records]:
     line = 1
     try:
         stored = pq.ParquetFile(file, pre_buffer=False)
+        check_width(stored.metadata.num_columns, name)
         files, leaves = (
             file_columns(stored),
             {each.path for each in map(stored.schema.column, range(len(stored.schema)))},
@@ -105,6 +110,8 @@ def _parquet(file: IO[bytes], name: str) -> Iterator[Records]:
             lines = range(line, line + len(batch))
             yield Records(tuple(batch.schema.names), lines, batch.columns)
             line = lines.stop
+    except ListError:
+        raise
     except (pa.ArrowException, OSError, ValueError, OverflowError) as error:
         raise ListError(f"{name}: not a readable parquet file ({error})") from None
 
@@ -114,6 +121,7 @@ def _json(items: Iterable[tuple[int, Any]], name: str, bare: str) -> Iterator[Re
         for line, item in items:
             if not isinstance(item, str | dict):
                 raise ListError(f"{name}, line {line}: {json.dumps(item)[:40]} is no row with {bare}")
+            check_width(len(item) if isinstance(item, dict) else 1, f"{name}, line {line}")
             yield line, {bare: item} if isinstance(item, str) else item
 
     for header, same in groupby(rows(), lambda row: tuple(row[1])):

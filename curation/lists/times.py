@@ -46,6 +46,7 @@ _DURATIONS = ("duration", "dur")
 _LENGTHS = (*_DURATIONS, "length", "len")  # a length may count frames, so it is only pointed out
 _WORDS = sorted({*(word for pair in _PAIRS for word in pair), *_DURATIONS}, key=lambda word: (-len(word), word))
 
+_MOST_PAIRED = 64  # columns that look like times; each is tried with each other one
 FRAMES = "frames"
 SECONDS_PER = {"s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9, "min": 60.0}
 _UNITS = {
@@ -119,7 +120,7 @@ def span_columns(columns: Sequence[str], above: str = "") -> list[list[str]]:
     """
     names = {each: name for each in columns if each.startswith(above) and (name := _parsed(each.removeprefix(above)))}
     found = []
-    for (first, start), (second, end) in product(names.items(), repeat=2):
+    for (first, start), (second, end) in product(list(names.items())[:_MOST_PAIRED], repeat=2):
         is_length = end.word in _DURATIONS and start.word in ("start", "begin", "onset", "offset")
         is_pair = is_length or (start.word, end.word) in _PAIRS
         in_frames = start.unit == FRAMES
@@ -163,7 +164,7 @@ def likely_spans(cells: Mapping[str, Any], used: Sequence[str]) -> Iterator[tupl
     times = [name for name, cell in cells.items() if is_time(cell) and (_is_clock(cell) or _may_be_time(name))]
     bounds = {name[:2] for name in map(_parsed, used) if name}
     times = [name for name in times if (_parsed(name) or ())[:2] not in bounds]
-    for pair in combinations(times, 2):
+    for pair in combinations(times[:_MOST_PAIRED], 2):
         first, second = (cells[name] for name in pair)
         are_clocks = _is_clock(first) and _is_clock(second)
         are_named_times = all(_ABOUT_TIME.search(_words(name)) for name in pair) and _ascend(first, second)

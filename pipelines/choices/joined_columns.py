@@ -32,6 +32,7 @@ from pipelines.store.dependents import differing, score_inputs, without_outdated
 
 JOINED_HERE = "edits/joined.json"
 _ROWS_AT_ONCE = 16_384
+_MOST_COLUMNS = 4096  # with clip_id; every file of the dataset gets them all
 _LISTED_TWICE = "SELECT clip_id FROM given GROUP BY clip_id HAVING count(*) > 1 LIMIT 1"
 # Only the numbers of the table's rows are sorted: DuckDB cannot sort long texts in little memory.
 _LISTED = """
@@ -262,6 +263,8 @@ def _write_corrected(dataset: Dataset, clips: pa.Table, names: list[str]) -> Non
 
 
 def _check_shape(first: pa.Table | pa.RecordBatch, rest: Iterable[pa.RecordBatch] = ()) -> None:
+    if first.num_columns > _MOST_COLUMNS:
+        raise DatasetError(f"the table has more than the limit of {_MOST_COLUMNS:,} columns; join those that you need")
     if first.column_names.count("clip_id") != 1 or first.num_columns < 2 or not first.num_rows:
         has = f"{plural(first.num_rows + sum(map(len, rest)), 'row')} and the columns {', '.join(first.column_names)}"
         raise DatasetError(f"the table needs rows with clip_id and at least one more column; it has {has}")

@@ -1,5 +1,6 @@
 """`clipmill join`: add columns from a file to a dataset's clips."""
 
+import io
 import json
 import sys
 from collections.abc import Iterator
@@ -13,6 +14,7 @@ import pyarrow.parquet as pq
 from pyarrow import csv
 from pyarrow import json as arrow_json
 
+from curation.lists.files import ListError, check_width
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -68,9 +70,14 @@ def _read(file: str) -> pa.RecordBatchReader:
     with _reading(file):
         if suffix == "parquet":
             stored = pq.ParquetFile(Storage(file).open(""), pre_buffer=False, buffer_size=_BUFFER_BYTES)
+            check_width(stored.metadata.num_columns, file)
             return pa.RecordBatchReader.from_batches(stored.schema_arrow, _batches(stored, file))
         data = Storage(file).read("")  # the types of text follow only from all its rows
-        read = _read_jsonl if suffix == "jsonl" else partial(_read_csv, "," if suffix == "csv" else "\t")
+        read = (
+            partial(_read_jsonl, file)
+            if suffix == "jsonl"
+            else partial(_read_csv, file, "," if suffix == "csv" else "\t")
+        )
         table = read(data, [])
         # Arrow makes floats of integers beyond 63 bits, such as hashes. As text they keep every digit.
         if huge := [name for name, column in zip(table.column_names, table.columns, strict=True) if _is_huge(column)]:
@@ -85,15 +92,21 @@ def _is_huge(column: pa.ChunkedArray) -> bool:
     return pa.types.is_floating(column.type) and (pc.max(pc.abs(column)).as_py() or 0) >= 2**63
 
 
-def _read_csv(delimiter: str, data: bytes, as_text: list[str]) -> pa.Table:
+def _first_line(data: bytes) -> bytes:
+    return io.BytesIO(data).readline().partition(b"\r")[0]
+
+
+def _read_csv(file: str, delimiter: str, data: bytes, as_text: list[str]) -> pa.Table:
     # An id such as 1234e567... must not become a number, nor the country "NA" a null.
     texts = dict.fromkeys(["clip_id", *as_text], pa.string())
     types = csv.ConvertOptions(column_types=texts, null_values=[""], strings_can_be_null=True)
+    check_width(_first_line(data).count(delimiter.encode()) + 1, file)
     parsing = csv.ParseOptions(delimiter=delimiter, newlines_in_values=True)
     return csv.read_csv(arrow_file(data), parse_options=parsing, convert_options=types)
 
 
-def _read_jsonl(data: bytes, as_text: list[str]) -> pa.Table:
+def _read_jsonl(file: str, data: bytes, as_text: list[str]) -> pa.Table:
+    check_width(_first_line(data).count(b'":'), file)
     table = arrow_json.read_json(arrow_file(data))
     for name in as_text:  # Arrow cannot read a JSON number as text
         values = (json.loads(line).get(name) for line in data.splitlines() if line.strip())
@@ -111,5 +124,7 @@ def _batches(stored: pq.ParquetFile, file: str) -> Iterator[pa.RecordBatch]:
 def _reading(file: str) -> Iterator[None]:
     try:
         yield
+    except ListError as error:
+        raise DatasetError(str(error)) from None
     except (pa.ArrowException, json.JSONDecodeError) as error:
         raise DatasetError(f"{file} cannot be read: {str(error).splitlines()[0]}") from None
