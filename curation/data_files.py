@@ -16,7 +16,7 @@ from curation.url_secrets import without_secrets
 
 _LOADER: type[yaml.SafeLoader] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _DEPTH = 32  # nothing that is read here needs a tenth of it, and readers that call themselves have an end
-_ALIASED_CHARACTERS = 1_000_000
+_ALIASED_CHARACTERS, _ALIASED_TIMES = 1_000_000, 20  # whichever is more: stages may share a long list of shards
 _FENCES = ("```", "~~~")
 _COMMENT = re.compile(r"(^|[ \t])#.*")
 _NON_BREAKING = "[\u00a0\u2007\u202f]"
@@ -110,6 +110,7 @@ class _Extent:
 
 def _check_events(text: str, aliases: bool) -> None:
     """Raise ValueError for a text that is too deep or too large with its aliases written out, as merge keys do."""
+    most_added = max(_ALIASED_CHARACTERS, _ALIASED_TIMES * len(text))
     unclosed, anchored, added = [_Extent()], dict[str | None, _Extent](), 0
     for event in yaml.parse(text, Loader=_LOADER):
         if isinstance(event, yaml.CollectionStartEvent):
@@ -133,8 +134,8 @@ def _check_events(text: str, aliases: bool) -> None:
         unclosed[-1].depth = max(unclosed[-1].depth, value.depth + 1)
         if len(unclosed) - 1 + value.depth > _DEPTH:
             raise ValueError("nested too deep")
-        if added > _ALIASED_CHARACTERS:
-            limit = f"the limit of {_ALIASED_CHARACTERS:,} characters"
+        if added > most_added:
+            limit = f"the limit of {most_added:,} characters"
             raise ValueError(f"its aliases (*) and merge keys (<<) add more than {limit}; write the values out")
 
 

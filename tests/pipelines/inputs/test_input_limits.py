@@ -76,7 +76,7 @@ def test_merge_keys_are_refused_in_every_file(capped, tmp_path):
     ("text", "message"),
     [
         (chain("[1]", "[%s]", 10), "limit of 1,000,000"),
-        (f"a: &a {'x' * 10_000}\nb: [{'*a, ' * 10_000}]", "limit of 1,000,000"),
+        (f"a: &a {'x' * 10_000}\nb: [{'*a, ' * 10_000}]", "add more than the limit"),
         (chain("[1]", "[%s]", 1), "nested too deep"),
         ("&a [1, *a]", "contains itself"),
     ],
@@ -85,6 +85,11 @@ def test_merge_keys_are_refused_in_every_file(capped, tmp_path):
 def test_aliases_count_as_what_they_stand_for(capped, text, message):
     with pytest.raises(ValueError, match=message):
         capped(read_yaml, text)
+
+
+def test_stages_can_share_a_long_list():
+    shards = [f"s3://bucket/shards/{number:06d}.tar" for number in range(20_000)]
+    assert read_yaml(f"a: &a {shards}\nb: [*a, *a, *a]")["b"] == [shards] * 3
 
 
 def ods(rows=1, columns=1, text="a.mp4"):
