@@ -1,4 +1,4 @@
-"""`import clipmill` as docs/reference/python.md shows it, from a project of the user's own."""
+"""`import clipmill` as docs/python.md shows it, from a project of the user's own."""
 
 import re
 import shlex
@@ -12,7 +12,7 @@ import clipmill
 from tests.media import Shot, make_film
 from tests.test_imports import modules
 
-PAGE = (Path(__file__).parents[1] / "docs/reference/python.md").read_text()
+PAGE = (Path(__file__).parents[1] / "docs/python.md").read_text()
 API = (Path(__file__).parents[1] / "docs/reference/api.md").read_text()
 
 
@@ -52,6 +52,8 @@ def test_the_documented_examples_run_beside_a_model_py(tmp_path, monkeypatch):
     (tmp_path / "model.py").write_text("raise SystemExit('the model of the user was imported')")
     for name, code in re.findall(r"```python\n# (\S+)\n(.*?)```", PAGE, re.S):
         (tmp_path / name).write_text(code)
+    unnamed = re.findall(r"```python\n(?!# )(.*?)```", PAGE, re.S)
+    (tmp_path / "example.py").write_text("".join(unnamed) + "print(kept[0].frames().shape)\n")
     done = python(tmp_path, "example.py")
     assert done.returncode == 0, done.stderr
     assert "(60, 240, 432, 3)" in done.stdout

@@ -180,7 +180,8 @@ def test_a_corpus_on_separate_hosts(tmp_path, on_s3):
 
 def test_the_python_page(reader):
     write_films(reader.folder / "videos")
-    blocks = [code for _, code in FENCED.findall((ROOT / "docs/python.md").read_text())]
+    first_sections = (ROOT / "docs/python.md").read_text().partition("\n## A scorer with a model\n")[0]
+    blocks = [code for _, code in FENCED.findall(first_sections)]
     (reader.folder / "page.py").write_text("".join(blocks) + "assert 0 < len(bright) < len(clips)\n")
     reader.run("python page.py")
     assert list(reader.folder.glob("wan-set/*/*.mp4"))

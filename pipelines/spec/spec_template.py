@@ -59,13 +59,13 @@ models:                   # what else is measured; see `clipmill models list`. C
                           # "caption_spatial": {"implementation": "coca_vit_l14", "weights": "/models/coca"}}
   chat: null              # a model behind the chat API of vLLM, Ollama, ... that writes captions, e.g. {"base_url":
                           # "http://127.0.0.1:8000/v1", "model": "Qwen/Qwen3-VL-8B-Instruct"} and roles:
-                          # {"caption_short": "chat", "caption_long": "chat"}; its keys: docs/reference/captions.md
+                          # {"caption_short": "chat", "caption_long": "chat"}; its keys: docs/captions.md
   captioner: null         # the in-process captioner's settings, e.g. {"model": "OWNER/NAME", "frames": 6}
   fields: {}              # labels that the captioner chooses: "default", or e.g. {"weather": ["sunny", "rain", "snow"]}
   read_once: null         # frames as a video, and one request per clip. null: true, except in datasets made otherwise
   near_duplicates: true   # find near-duplicate clips (deduplication), by their fingerprints and any embeddings
 
-scorers: []               # your own scorers, as module:name or by entry point; see docs/reference/python.md
+scorers: []               # your own scorers, as module:name or by entry point; see docs/python.md
 
 concepts: {}              # scores of what clips show, e.g. {"person": {"text": "a person"}}; see docs/search.md
 

@@ -181,8 +181,9 @@ def test_a_clip_gives_its_frames_and_a_selection_exports(root: Path, tmp_path: P
 
 
 def test_the_documented_examples_run(root: Path) -> None:
-    page, names = (Path(__file__).parents[2] / "docs/reference/filters.md").read_text(), dict[str, Any]()
-    rules, code = (page.split(f"```{kind}\n")[1].split("```")[0] for kind in ("yaml", "python"))
+    page, names = (Path(__file__).parents[2] / "docs/filters.md").read_text(), dict[str, Any]()
+    details = page.partition("\n## Rules\n")[2]
+    rules, code = (details.split(f"```{kind}\n")[1].split("```")[0] for kind in ("yaml", "python"))
     assert parse_rules(yaml.safe_load(rules)).crop
     exec(code.replace('"out"', repr(str(root))), names)
     assert (len(names["kept"]), names["shards"]) == (15, [f"{root}/shards/wide/000000.tar"])

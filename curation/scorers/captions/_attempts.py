@@ -1,4 +1,8 @@
-"""The attempts at one question: whose fault each failure is, and when to give up."""
+"""The attempts at one question: whose fault each failure is, and when to give up.
+
+A busy or absent server is asked for ten minutes. A refusal that may be about the clip stands once a second server
+shares it. With only one server, it stands when that answers other clips, names a setting, or has refused three times.
+"""
 
 import random
 from collections.abc import Sequence

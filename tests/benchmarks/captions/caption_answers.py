@@ -9,6 +9,10 @@ Llama 2 without a system prompt are only in the test half. Each text counts as a
 A good caption is harmed if it is withheld or changed. One that only loses an opening such as "The video shows" is
 counted apart, since that is intended. A flawed answer is handled if it is withheld, or if its set's own test no longer
 finds the flaw. The half sentences are made here, by cutting real captions. All other texts are as they were published.
+
+XSTest's refusals answer text questions, not requests for a caption. Preambles and Markdown were selected by a pattern,
+so they include no unusual forms. Special tokens, reasoning and nonsense are covered by tests, but not by this
+benchmark.
 """
 
 import csv

@@ -2,6 +2,9 @@
 
 A caption speaks of the scene. So the patterns look for a speaker, a listener or the request, outside of quotations.
 Where the same words can describe a scene, the text stays as it is.
+
+A first sentence that speaks only of the request or the frames, such as "The frames are blank, with no detail", also
+counts as a refusal.
 """
 
 import re

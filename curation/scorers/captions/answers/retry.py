@@ -1,4 +1,7 @@
-"""How to ask once more after a bad answer. The same question would get the same answer."""
+"""How to ask once more after a bad answer. The same question would get the same answer.
+
+Empty answers and invalid fields also get a second request. CoCa and VideoBLIP take no instructions, so they get none.
+"""
 
 from dataclasses import replace
 
