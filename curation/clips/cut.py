@@ -3,6 +3,13 @@
 What happens to each packet is known beforehand, from the packet index and the layouts: its frame belongs to at most one
 clip, it is copied or not, and it must be decoded if a frame to re-encode depends on it. Nothing is decoded twice, no
 decoded frame is kept, and no clip outlives its being handed out: memory is one clip, whatever the film's length.
+
+In MPEG-TS, FFmpeg can mark a packet as damaged where two HLS segments meet. Such a clip is copied if it decodes without
+an error.
+
+In videos that were joined without re-encoding, decoding never starts at a keyframe that does not repeat its part's
+parameter sets. Except in the mode `keyframe`, a clip whose frames do not all decode is tried once more from 1,000
+frames earlier, and is kept if the decoder reports no damage.
 """
 
 import itertools

@@ -5,6 +5,9 @@ so that nothing of the neighbouring shot is heard; what is missing at either end
 
 Broadcasts change their sound on the way (an advertisement in stereo, the film in mono). One track of mp4 has one
 format, so a clip across the change is not copied: its samples are brought to the format that it begins with.
+
+In a downmix, six or eight unnamed channels are taken as 5.1 or 7.1. Other unnamed channels go to the left and the right
+in turn.
 """
 
 import math

@@ -6,6 +6,10 @@ blocks, `attention.py` the transformers, `embedding.py` the scalars, `unet_confi
 those of diffusers' `UNetSpatioTemporalConditionModel`, so published checkpoints load as they are.
 
 The network knows nothing of diffusion (`model/diffusion/`), of parallelism or of files (`checkpoints.py`).
+
+- Fresh temporal layers. As published, new temporal convolutions start as the identity. New temporal attention is mixed
+  in with a weight of 0.38, so it changes the image model's output before any training. `unet.start_as_image_model()`
+  removes that effect; the paper does not.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Every size of the video UNet, as one frozen dataclass whose fields are those of diffusers' `config.json`.
 
 Sizes of the published models: SVD (arXiv 2311.15127) appendix D on top of Stable Diffusion 2.1.
+
+`mini` needs so few groups because its blocks are narrow. With 32 groups for 32 channels, normalization would erase the
+noise level, the frame rate and the motion bucket.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 These trainers take one image for a whole video, white where the loss counts. It is black wherever the video's mask
 is in any frame.
+
+The boxes are grown to the model's multiple of 16, 32 or 64 pixels, because the trainers read one pixel for each latent.
+The unmasked videos of a bucket get a white image. Without one, ai-toolkit would give them no weight in a mixed batch.
 """
 
 import io

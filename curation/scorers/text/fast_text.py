@@ -2,6 +2,9 @@
 A frame with small print is seen at four times that size.
 
 The constants were chosen on the tuning part of tests/benchmarks/scores/clean_text.py, which compares it with CRAFT.
+
+A line higher than a tenth of the frame counts only if its characters can be read. A box of over 3.5 % of the frame with
+only two characters must be read again at another size.
 """
 
 from collections.abc import Sequence

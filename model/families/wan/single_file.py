@@ -1,6 +1,9 @@
 """Model directories that are another one with a new transformer: from one file as ComfyUI keeps it, or with LoRAs.
 
 Such a file has no configuration, for which diffusers would ask the hub, and mostly no autoencoder and text encoder.
+
+Wan's files are merged one at a time, in the precision in which they are stored, and its other parts are hard links
+where possible.
 """
 
 import os

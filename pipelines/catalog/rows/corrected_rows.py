@@ -2,6 +2,10 @@
 
 In the journal (`pipelines.catalog.rows.journal`), a clip's field `footage` is a `Footage` as JSON, or `JOINED` for a
 stored clip that has become part of another one. Its field `crop` is a JSON list of left, top, right and bottom.
+
+For example, the stored clips A and B, of 75 and 100 frames at 25 fps, are joined, and the first second is trimmed off:
+
+    {"clips": {"A": 75, "B": 100}, "start": 25, "end": 175, "start_s": 1.0, "end_s": 7.0}
 """
 
 import hashlib

@@ -3,6 +3,9 @@
 A doubt is a sum of cues on the scale of log odds. The weights were set from the mistakes on tuning videos of
 tests/benchmarks/clean_clips/review.py, where a fitted regression does no better. A doubt orders clips, and is no
 probability.
+
+The queue does not search for phrases such as "a watermark". Among kept clips, CLIP and SigLIP 2 hardly separate flawed
+from clean ones that way.
 """
 
 from collections.abc import Iterator, Sequence

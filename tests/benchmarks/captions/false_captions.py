@@ -9,6 +9,9 @@ last frame. The settings were chosen on 32 other videos.
 
 With VIDEOS, a folder of these videos, the clips are captioned again and timed (30 CPU minutes). Captions that differ
 from the labelled ones are printed. 8-bit arithmetic depends on the CPU, so some may.
+
+A caption is false if it names something that three frames contradict or do not show; what they cannot settle counts as
+true. Labelling was blind, except for the spatial captions.
 """
 
 from pathlib import Path

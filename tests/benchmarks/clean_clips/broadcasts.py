@@ -8,6 +8,10 @@ same `broadcast` are excerpts of one channel's coverage. A shot of `play` shows 
 Such a shot is delivered clean if exported clips without a fault cover half of it; see clean.py. Every shot of play
 counts, also one whose player no crop can keep. WORK gets contact sheets of the exported clips. Choose nothing by the
 part `test`.
+
+`broadcasts` has 16 excerpts of seven sport broadcasts, model-labelled from contact sheets. Long HD recordings are rare
+in public repositories, so only cricket lasts for minutes. The three cricket matches come from one channel, and one of
+them is in the tuning part. The boxes of faces and subjects are rough.
 """
 
 from collections import Counter, defaultdict

@@ -15,6 +15,12 @@ names the difficulty. Within each kind of footage the videos were sorted by thei
     jump_cuts        no delivered clip has a cut; these are between close-ups of one subject
 
 The videos without text also give the false alarms of this checkout's text detectors, on two grey frames a second.
+
+`clean_footage` has 55 videos, model-labelled from contact sheets. Three pairs of videos share a creator across tuning
+and test. One of the test videos of phone recordings is from the creator of four tuning videos of `clean`, on which the
+search for the home bar was designed. That search and the one for a frame on all four sides were added after a first run
+on the test videos, from tuning videos alone. Most shots of the jump cuts are shorter than a clip, and such a video
+passes if nothing is delivered.
 """
 
 import argparse

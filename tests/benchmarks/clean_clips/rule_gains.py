@@ -7,6 +7,14 @@ edit_sweep.py. A mistake is a delivered clip with a fault, a usable clip that is
 A rule helps in a video that has more mistakes without it, and harms in one that has fewer.
 
 One rule is off at a time, and nothing is fitted again. The product has no switches: its functions are replaced here.
+
+Most of the rules are for kinds that are rare in short videos. The inset in a corner, wide faint lines, marks that shots
+share and the logo on black gain nothing on the tuning videos. They stay because the network alone lets the composed
+cases of their tests through, also after training on round insets and faint watermarks.
+
+Other rules were tried, and harmed as often as they helped: tracking whether a region moves with the scene, judging a
+logo once for a whole video, extending text to its banner, a cue for text that changes, searching a crop again, and
+cropping regions below a probability of 0.6.
 """
 
 import contextlib

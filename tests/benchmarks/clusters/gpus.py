@@ -9,6 +9,8 @@ with GPU fractions by memory. `tuned` has one actor with all models on every car
 optimum; else the cards are divided between the captioner and the other models, as their costs suggest. With --bad-gpu,
 one GPU fails every call, and the optimum is that of the others. Left out: real kernels, the size of frames, the network
 and storage.
+
+`paper 8 long` needs `--warm-up 160 --seconds 300`, because the default window includes the end of its warm-up.
 """
 
 import math

@@ -5,6 +5,8 @@
 Quality: every other frame of 41 from the middle of a video is rebuilt from its neighbours, which is twice the gap that
 an export bridges. Cost: CPU time to export the first 33 frames at 16 fps, with and without the option.
 Each video needs at least 81 frames and 2.2 s.
+
+The published figures are of the videos marked `speed` that have no cut, 20 to 50 fps and at most 832x480.
 """
 
 from pathlib import Path

@@ -24,6 +24,9 @@ CUDA. It runs with the CPU build of today's torch (Python 3.11):
     cd v2d/lib/python3.11/site-packages
     mkdir torchaudio && touch torchaudio/__init__.py torchaudio/functional.py torchaudio/transforms.py
     sed -i 's/except RuntimeError/except (RuntimeError, ValueError)/' video2dataset/dataloader/custom_wds.py
+
+CPU time is that of all processes, and a decode is `ffmpeg -threads 1 -i VIDEO -an -f null -`. Startup is the same job
+on one tiny video. The job runs without Ray.
 """
 
 import io

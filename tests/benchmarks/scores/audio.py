@@ -3,6 +3,10 @@
 python -m tests.benchmarks.scores.audio levels FOLDER      videos with audio
 python -m tests.benchmarks.scores.audio pauses FOLDER      videos with speech
 python -m tests.benchmarks.scores.audio words FOLDER       LJ Speech's layout: metadata.csv and wavs/
+
+`pauses` splits each video as one shot to at most 10 s. A pause is 100 ms that are 15 dB below the loudest tenth. The
+published `words` are of a whole job on LJ001-0001 to -0032, joined into one shot, with Whisper's text normalizer.
+Nothing was tuned on these inputs.
 """
 
 import subprocess

@@ -4,6 +4,9 @@
 
 FOLDER is the set's `test/`, with NAME.JPG and NAME.gt. Photos are reduced to the size of a job's frames. Boxes that the
 set marks as difficult count too, since they add to the area.
+
+The published figures are of `--every 2`, on the copy in rudolflam/comp_vision_project at 9ab5722. Its boxes enclose
+whole lines, so a tighter box loses recall. Intervals resample the photos.
 """
 
 from pathlib import Path

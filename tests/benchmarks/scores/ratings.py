@@ -8,6 +8,12 @@ ratings of beauty (Brielmann and Pelli 2019). The set includes nudity and injuri
 
 FLICKR has `images/`, `captions.txt` and `ExpertAnnotations.txt` of Flickr8k (Hodosh, Young and Hockenmaier 2013).
 Three experts have rated from 1 to 4 how well a caption describes a photo. Pairs whose photo is missing are left out.
+
+The published figures are of these copies. Intervals resample the photos.
+- OASIS: the photos in bkurdi/shiny-server at 1a3bcad, and the ratings in aenneb/OASIS-beauty at 3751d2a.
+- FLICKR: `data/` of quantumnaan/sic_translator at d27da85, whose `ignore_captions.txt` serves as `captions.txt`, and
+  `Flickr8k_text/ExpertAnnotations.txt` of nitishhrms/pokemon_classification at 99a82af. That copy has only 125 of the
+  rated photos, so the figure is not comparable with published ones.
 """
 
 import csv

@@ -9,6 +9,8 @@ the parts `tuning` and `test`. Choose nothing by the test part. The videos are k
   a camera moves. The label is exact. A still camera also gets a shaken copy.
 - Real shots, whole and in pieces of a second: the reference is the mean dense flow (DIS at 480p) inside the mask, less
   the homography that fits the flow outside it.
+
+The published figures are of the copy of DAVIS in MathLee/EOR-VOS at 1bde4d5, played at 24 fps.
 """
 
 from collections import defaultdict

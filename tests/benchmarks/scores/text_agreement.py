@@ -5,6 +5,8 @@
 The pages are credits, documents, code, slides and chats, encoded as H.264 at 360p to 4K, with letters of 2 to 6 % of
 the height. Of each video in VIDEOS the middle keyframe is used. Each detector sees the frame as it does in a job.
 WORK keeps the pages and CRAFT's answers.
+
+The published figures are of 35 pages with DejaVu fonts, which were not used for tuning.
 """
 
 import random

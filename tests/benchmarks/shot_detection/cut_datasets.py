@@ -13,6 +13,14 @@
 
 Files may lie elsewhere under the folder; their names count (of listed films, what is in them). Films without labels are
 passed over, and so are labels without a film.
+
+`cuts --dataset films --one-core`. The videos come from 71 repositories (median 480p), and 20 are also tuning videos of
+clean clips. Three trailers hold 211 of the transitions. There are 99 doubtful stretches. Rejected candidates do not
+count, although a job splits a shot at a likely one.
+
+`cuts --dataset broadcast`. Ten of the videos show sport, one a talk show and one a subtitled cartoon. They are
+model-labelled from contact sheets and slices through time, and the ends of long dissolves are good to about two frames.
+Four videos hold 35 of the gradual transitions, and 17 stretches are doubtful.
 """
 
 import itertools

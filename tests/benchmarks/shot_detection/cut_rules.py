@@ -13,6 +13,10 @@
 A clip is delivered if it is long enough, and its `continuity` passes the preset `clean`. A transition is left if a
 delivered clip holds it, and a shot is harmed if no delivered clip has all but 0.25 s of it. Each cell gives how many
 more and how many fewer there are without the rule. The reduced frames are kept in WORK.
+
+Other rules were tried, and none saved more than two transitions or shots: trims at weak candidates, jump cuts by
+replaced pixels, exact ends beside a blank frame, following the detail through a weak candidate, a test for passing
+objects, and removing blurred bars. The first two each harmed ten shots.
 """
 
 import json

@@ -12,6 +12,8 @@ took no answers. Intervals are 95 %, by resampling the concepts.
 
 --msr-vtt: a folder with `all_concat/` of BennoKrojer/imagecode-msrvtt-pairs and `MSRVTT_JSFUSION_test.csv`. It adds how
 often the video of a person's caption comes first, or among the first ten, by one frame of each video.
+
+The published figures are of three random splits, with frames of a short side of 256.
 """
 
 from collections.abc import Iterator, Sequence

@@ -6,6 +6,10 @@
 FOLDER holds the videos of clean_videos.json. The first 5 s of each are an original. Of those up to 480p, ffmpeg
 makes copies, of each kind in turn. A job with `scores.text: off` curates them all; a second run resumes it. A copy's
 clip is found if it is in one group with the original's clip that it overlaps most. Choose nothing by the part `test`.
+
+The published figure is of `--videos 0 36 --copies 3 --kinds graded marked cropped graded later mirrored`. That run and
+`fast_motion` had the 52 test videos from the repositories of prescottc4, NewblyAaron, Ruan-Marcelo, jura39bot,
+yashpal4390, anastasia-doroshkova, openvla, ESSOYA, boriiiborii, tarplayer1 and JanSobeslav.
 """
 
 import subprocess

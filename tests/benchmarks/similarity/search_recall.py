@@ -7,6 +7,9 @@ MSR-VTT's `MSRVTT_JSFUSION_test.csv`, whose sentences are the queries. The embed
 
 The frames make two datasets, and both get an index whatever their size. In one, each frame is a still clip. In the
 other, a clip has three consecutive frames of a video, often from different shots, which is harder to compress.
+
+The published figure has the captions of jpthu17/DiffusionRet. The quantizer was tried with 100 other captions on some
+of the same frames.
 """
 
 import csv

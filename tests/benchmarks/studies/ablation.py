@@ -9,6 +9,8 @@
 The clips are squares that cross a picture. A known share of them is useless: covered with text, still, shaken, or
 noise; the score of that axis says so. The control axis is random numbers. `clipmill ablate --tiny` has to recommend the
 planted threshold on the one, and nothing on the other.
+
+The published figures are of `--useless static`, with 600 clips, three seeds and 24 held-out clips for each axis.
 """
 
 from __future__ import annotations

@@ -39,6 +39,11 @@ another choice of videos.
 
 Limits. The held-out windows are curated, and the scorers that judge are those that curated. Logos, text and blur do
 not show at this size. Flicker counts as motion, so `static` can be 0 for every model.
+
+`ablation_footage` uses mostly tuning videos of the preset: 1,742 pieces, 945 shots, 491 curated and 116 held-out clips.
+Each model trains for 2,000 steps on images and 2,200 on videos, and generates 256 videos. The models are undertrained,
+and show cuts, static shots and bars far less often than their data does. Curated windows have no fewer cuts than the
+shots.
 """
 
 import argparse

@@ -29,6 +29,8 @@ inpaint only if `filled` beats `masked` by a metric and loses by none. The table
 
 Limits. The masks are exact, the latents are Haar wavelets, which keep a caption inside its box, and the models are
 tiny. Their training is short, so that more clips may not lower their loss.
+
+The published figures are of 144 videos, nearly all from concept_videos.json.
 """
 
 import argparse

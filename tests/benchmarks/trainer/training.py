@@ -9,6 +9,9 @@
 
 The plain loop is what one writes with diffusers: its UNetSpatioTemporalConditionModel, its gradient checkpointing, bf16
 by autocast (as accelerate does), torch's AdamW. Both get the same latents; only the step is timed. Repeats alternate.
+
+`memory` is for bf16 and batch 1, with the largest recomputed block. diffusers' checkpointing skips the temporal
+transformers, and its figure is from before recomputation.
 """
 
 from __future__ import annotations

@@ -9,6 +9,8 @@
 
 The two are run in turn, `--repeats` times each after one warm-up, and the medians are compared. The last column is the
 largest difference of their outputs relative to the largest output.
+
+The published figure is of `--repeats 3 --dtype fp32 --tokens 1`, on one thread.
 """
 
 from __future__ import annotations

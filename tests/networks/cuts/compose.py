@@ -1,4 +1,11 @@
-"""Edited films put together by program, whose every transition is known: the footage that the network learns from."""
+"""Edited films put together by program, whose every transition is known: the footage that the network learns from.
+
+The transitions are labelled from frames of every place that a detector proposed. For each example, shots are reframed,
+relit and joined by cuts, jump cuts, dissolves, wipes, pushes, zooms, blurs and fades, from one frame long. Four in ten
+examples get tickers, titles, subtitles or logos, and some repeat frames. Flashes, lamps, lost focus, pans, passing
+objects, opening windows, and people who leave a close view or come up to the lens are added as negatives. A third of
+the examples show only every second to tenth frame, to cover low frame rates and fast motion.
+"""
 
 from dataclasses import dataclass, field
 

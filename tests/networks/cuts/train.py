@@ -3,6 +3,10 @@
 python -m tests.networks.cuts.train FILMS      # about an hour on one core
 
 FILMS is a folder with the films that tests/networks/cuts/films.json lists, under whatever names.
+
+A regression on the training videos joins the two networks' outputs. It trusts the second too much for unseen videos, so
+constants correct it. They and those of `_passes.py` come from the tuning videos of `cuts --dataset validation`,
+`cut_sweep` and `single_shots`.
 """
 
 import argparse

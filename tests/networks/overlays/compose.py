@@ -1,4 +1,8 @@
-"""Training examples: scenes with overlays composed over them, compressed, as the network's planes and targets."""
+"""Training examples: scenes with overlays composed over them, compressed, as the network's planes and targets.
+
+They have text in ten scripts, emblems, stickers, banners, progress bars and insets over clean shots. Signs, doors,
+bars, line art and fixed cameras are the negatives.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
