@@ -7,7 +7,7 @@ SVD was trained with motion buckets computed from optical flow, but the map was 
 `MotionBuckets.fit` puts the knots at quantiles of a data set's scores: bucket 127 is then the median clip, and every
 bucket is as common as every other. Without a data set, DEFAULT is used.
 
-  If the shards have no differing scores, the curve follows `255 ln(1 + s/0.05) / ln(81)`. That gives 36 for the paper's
+If the shards have no differing scores, the curve follows `255 ln(1 + s/0.05) / ln(81)`. That gives 36 for the paper's
 static example (0.043), 127 for 0.4, and 255 for 4 or more.
 """
 

@@ -7,9 +7,8 @@ those of diffusers' `UNetSpatioTemporalConditionModel`, so published checkpoints
 
 The network knows nothing of diffusion (`model/diffusion/`), of parallelism or of files (`checkpoints.py`).
 
-- Fresh temporal layers. As published, new temporal convolutions start as the identity. New temporal attention is mixed
-  in with a weight of 0.38, so it changes the image model's output before any training. `unet.start_as_image_model()`
-  removes that effect; the paper does not.
+As published, new temporal convolutions start as the identity. New temporal attention is mixed in with a weight of 0.38,
+so it changes the image model's output before any training. `start_as_image_model` removes that; the paper does not.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@
 
 Transactions and readers call `finish_change` first, so that it does not matter where one of these was interrupted.
 
-- A merge, or a job with time spans, holds in memory the rows of each video that has a choice. A joined column alone
-  causes this only for a video that is cut again, or that has several lists of spans.
+A merge, or a job with time spans, holds in memory the rows of each video that has a choice. A joined column alone
+causes this only for a video that is cut again, or that has several lists of spans.
 """
 
 import hashlib

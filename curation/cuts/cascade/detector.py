@@ -4,7 +4,7 @@ The first (judge.py) sees a row of measures for every frame and proposes; the se
 of what was proposed. Both learned from many films; see curation/cuts/learning.
 
 1. Decode. Every frame is reduced to 64x36 pixels. Held frames, as in animation on twos, are skipped, because the step
-after one looks like a cut.
+   after one looks like a cut.
 2. Follow detail. Bars are removed, and optical flow follows each block back through the 32 frames before it.
 3. Propose and verify. Both networks run again at 6 fps, to find dissolves of several seconds.
 4. Compare the content (`_passes`). No rule erases a candidate to which the networks give 0.75 or more.

@@ -1,7 +1,7 @@
 """Requests to save and stop: signals, and on Ray the driver's word.
 
-If you press Ctrl-C during step 41, the run finishes that step and saves it. If the rest of the step would take over 5
-s, it saves step 40 instead. Before a stage's first step, the run ends within seconds.
+After a request during step 41, the run finishes that step and saves it. If the rest of the step would take over 5 s, it
+saves step 40 instead. Before a stage's first step, the run ends within seconds.
 """
 
 import logging

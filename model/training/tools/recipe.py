@@ -2,6 +2,11 @@
 
 Stage I sees single frames of the job's own decision, stage II the clips that the paper's filters keep, and stage III
 the best of them. A decision without shards of its own is read from those of an earlier stage, where it can be.
+
+The mini run learns rendered videos in 1,000 steps because of these settings. With `size: mini`, every residual block
+reads the prompt, and `text_encoder: words` makes a caption one token. `haar-1x4` multiplies the latents by four, so the
+network mostly predicts the latents and not the noise. Every rank of Muon orthogonalizes all weight matrices, which
+suits only small networks.
 """
 
 from __future__ import annotations

@@ -14,6 +14,9 @@ steps and the same sampling noise.
                     that the decision drops
 
 `paper_network` has the findings on the other tasks.
+
+Steering needs the extra stage of `wide_steering`: after the README's run alone, the frame rate hardly changes the
+travel.
 """
 
 import csv
