@@ -8,7 +8,7 @@ if TYPE_CHECKING:
 
 
 DETECTORS = ("cascade", "paper", "transnetv2", "adaptive", "content", "off")
-_CASCADE_VERSION = 7  # of the code around its networks
+_CASCADE_VERSION = 8  # of the code around its networks
 
 
 def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float] | None = None) -> "CutDetector":

@@ -4,6 +4,7 @@ The test knows no kind of transition. Content is unrelated if its colours change
 on either side, and if its detail cannot be followed through the change, as it can through motion or a change of light.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -45,15 +46,17 @@ class Content:
         self._lost = {lag: _lost(tracks, lag) for lag in LAGS}
         self._in_view = tracks.in_view
 
-    def weigh(self, candidate: Transition) -> Transition:
+    def weigh(self, candidate: Transition, hard_cuts: Sequence[int] = ()) -> Transition:
         """Make a gradual candidate more probable if its two sides are unrelated, and less so if they are not.
 
-        One of which the networks are sure stays so.
+        One of which the networks are sure stays so. Its sides end at `hard_cuts`, beyond which all is unrelated.
         """
         if candidate.kind == "hard":
             return candidate
         margin = 1 + int(_FAINT_ENDS * (candidate.end - candidate.start))
-        before, after = max(0, candidate.start - 1 - margin), min(candidate.end + margin, len(self._colours) - 1)
+        first = max((cut for cut in hard_cuts if cut < candidate.start), default=0)
+        stop = min((cut for cut in hard_cuts if cut > candidate.end), default=len(self._colours))
+        before, after = max(first, candidate.start - 1 - margin), min(candidate.end + margin, stop - 1)
         weighted = candidate.probability * np.exp(self._log_odds(before, after))
         probability = float(weighted / (weighted + 1 - candidate.probability))
         if candidate.probability >= SURE:

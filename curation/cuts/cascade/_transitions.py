@@ -45,7 +45,9 @@ def _search(thumbs: np.ndarray, rate_fps: float, min_confidence: float) -> tuple
     tracks = Tracks(thumbs)
     content = Content(thumbs, tracks, rate_fps)
     proposed = judge.published().transitions_of(evidence(thumbs, tracks))
-    found = verify.without_overlaps([content.weigh(each) for each in verify.published().scored(thumbs, proposed)])
+    scored = verify.published().scored(thumbs, proposed)
+    hard_cuts = [each.start for each in scored if each.kind == "hard" and each.probability >= judge.SURE]
+    found = verify.without_overlaps([content.weigh(each, hard_cuts) for each in scored])
     slow = _slow(thumbs, rate_fps)
 
     def sure(candidates: list[Transition]) -> list[Transition]:

@@ -13,6 +13,7 @@ from curation.cuts import detector
 from curation.cuts.cascade import detector as learned
 from curation.cuts.cascade._jumps import jump_cuts
 from curation.cuts.cascade._transitions import transitions
+from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut
 from curation.cuts.pairs import HEIGHT, WIDTH, thumb
 from curation.dataset.segment import Segment
@@ -174,3 +175,9 @@ def test_a_pan_by_the_width_of_the_frame_is_no_transition(name: str) -> None:
     frames = (av.VideoFrame.from_ndarray(scene[72:216, left : left + 256].copy()) for left in lefts)
     accepted, _ = transitions(np.stack([thumb(frame) for frame in frames]), 25, 0.5)
     assert accepted == []
+
+
+def test_a_van_that_passes_just_after_a_cut_leaves_no_doubt() -> None:
+    cuts, candidates = learned.LearnedDetector().cuts_and_candidates(probe(film("bikes.mp4")))
+    assert [cut.frame for cut in cuts] == [30, 76, 137, 187, 242]
+    assert continuity(candidates, 76, 137) > 0.85
