@@ -25,9 +25,11 @@ _FEWEST_PX = 24  # that jump in a tiny frame
 _ALONE = 0.5  # of the jumping pixels lie in the changed line; a cut or a flash has them everywhere
 _HIGHEST, _FLAT = 0.25, 1.5  # a changed word's height over the frame's, and its width over its height
 _MOST_READ = 3  # sudden changes of a clip
+_READ_FRAMES = 3  # on each side of a change; the nearest may show a pause between two captions
 _AROUND_PX = 16  # above and below a change
 _COVERED = 0.8  # of a change, by a known overlay
 _IN_LINE = 0.4  # of a change, by a line of text
+_LEVEL = 0.25  # of its height: how far the top and bottom of the next caption may lie from its own
 _PROBABILITY = 0.9
 _MARGIN_PX = 5  # the outline and the shadow of a caption lie outside the box that PP-OCR gives
 
@@ -65,20 +67,25 @@ class ChangingText:
         unknown = (each for each in inside if not _is_covered(each, (*known, *found)))
         for box, first in itertools.islice(unknown, _MOST_READ):
             after = int(np.searchsorted(self.timeline.numbers, first))
-            if after > 0:
-                found += self._lines(box, after - 1, range(first))
-            if after < len(self.frames):
-                found += self._lines(box, after, range(first, self.timeline.whole.stop))
+            found += self._lines(box, self.frames[:after][::-1], range(first))
+            found += self._lines(box, self.frames[after:], range(first, self.timeline.whole.stop))
         return found
 
-    def _lines(self, changed: Box, at: int, during: range) -> list[Overlay]:
-        """Return the lines of one of the frames that run through a box, if they fill much of it."""
+    def _lines(self, changed: Box, frames: Luma, during: range) -> list[Overlay]:
+        """Return the lines that fill much of a box, in the first of these frames that has any."""
         band = changed.grown(self.picture.width, _AROUND_PX).within(self.picture)
-        lines = [line.moved(band.left, band.top) for line in read_lines(band.of(self.frames[at]), self.read_text)]
-        if sum(line.within(changed).area for line in lines) < _IN_LINE * changed.area:
-            return []
-        boxes = (line.grown(_MARGIN_PX, _MARGIN_PX) for line in lines if line.within(changed).area)
-        return [Overlay(box.within(self.picture), _PROBABILITY, (during,)) for box in boxes]
+        for distance, frame in enumerate(frames[:_READ_FRAMES]):
+            lines = [line.moved(band.left, band.top) for line in read_lines(band.of(frame), self.read_text)]
+            if distance:  # text of the scene may have moved there meanwhile
+                lines = [line for line in lines if _is_level(line, changed)]
+            if sum(line.within(changed).area for line in lines) >= _IN_LINE * changed.area:
+                boxes = (line.grown(_MARGIN_PX, _MARGIN_PX) for line in lines if line.within(changed).area)
+                return [Overlay(box.within(self.picture), _PROBABILITY, (during,)) for box in boxes]
+        return []
+
+
+def _is_level(line: Box, changed: Box) -> bool:
+    return max(abs(line.top - changed.top), abs(line.bottom - changed.bottom)) <= _LEVEL * changed.height
 
 
 def _is_covered(change: _Change, overlays: Sequence[Overlay]) -> bool:

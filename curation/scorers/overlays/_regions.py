@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from curation.scorers.overlays._network import CELL_PX
 from curation.scorers.overlays._planes import Edges
+from curation.scorers.overlays._repair import LIKELY
 from curation.scorers.overlays.bars import Box, Luma, evenly
 
 FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
@@ -34,6 +35,7 @@ WEIGHTS = {
 _OUTLINE, _FAINT_OUTLINE = 0.5, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
 _GONE, _ALIKE = 0.4, 0.5  # below this peak, and this correlation with its clearest frame, a region has gone
 _MOST_REGIONS = 12
+_DRIFT_PX = 64  # from one frame to the next; a mark that jumps farther is another region
 _SURE = 0.9  # the peak that a region needs before a fixed camera
 _AROUND_PX = 48, 16
 _CORNER, _OFF_CENTRE = 0.325, 0.04  # of the side
@@ -83,8 +85,7 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box,
         lasting += own_wide
         own_marks = [mark for mark, _ in marks if _touches(mark, [box])]
         lasting += [mark for mark in own_marks if not _is_in_corner(mark, picture)]  # these were read as text
-        edges = np.array([box, *lines, *lasting, *own_marks])
-        whole = Box(*edges[:, :2].min(axis=0).tolist(), *edges[:, 2:].max(axis=0).tolist())
+        whole = _around([box, *lines, *lasting, *own_marks])
         cues = {"bias": 1.0, "peak": _log_odds(peaks.max()), "text": bool(lines), "lasting_text": bool(lasting)}
         scene_changes = np.median(np.ptp(whole.of(frames), axis=0)) > _CHANGE_LEVELS
         cues["faint_line"] = bool(own_wide and scene_changes and not lines)
@@ -96,7 +97,10 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box,
         cues["moving"] = moves(whole, int(peaks.argmax()), frames, picture)
         is_faint = peaks.max() < _OUTLINE or cues["shared_mark"]
         shown = np.ones(len(frames), bool) if is_faint else _shown(whole.of(frames), peaks)
-        regions.append(Region(whole, cues, shown))
+        region = Region(whole, cues, shown)
+        if lines and not shown.all() and region.probability >= LIKELY:
+            region = _followed(region, lines[0], int(peaks.argmax()), frames, picture)
+        regions.append(region)
     return regions
 
 
@@ -127,6 +131,29 @@ def _shown(patch: Luma, peaks: Masks) -> NDArray[np.bool_]:
     if min(likeness[0], likeness[-1]) > _ALIKE:
         return np.ones(len(patch), bool)
     return np.asarray((peaks > _GONE) | (likeness > _ALIKE))
+
+
+def _followed(region: Region, line: Box, clearest: int, frames: Luma, picture: Box) -> Region:
+    """Add the frames and places to which a line of one frame has drifted. The network loses it over busy scenery."""
+    wanted, boxes, shown = detail_of(line.of(frames[clearest])), [region.box], region.shown.copy()
+    for numbers in (range(clearest - 1, -1, -1), range(clearest + 1, len(frames))):
+        place = line
+        for number in numbers:
+            near = place.grown(_DRIFT_PX, _DRIFT_PX).within(picture)
+            matches = cv2.matchTemplate(detail_of(near.of(frames[number])), wanted, cv2.TM_CCORR_NORMED)
+            _, best, _, (x, y) = cv2.minMaxLoc(matches)
+            if best < _ALIKE:
+                break
+            place = Box(x, y, x + line.width, y + line.height).moved(near.left, near.top)
+            if not shown[number] and place.within(region.box).area < place.area:
+                boxes.append(place)
+                shown[number] = True
+    return Region(_around(boxes), region.cues, shown)
+
+
+def _around(boxes: Sequence[Box]) -> Box:
+    edges = np.array(boxes)
+    return Box(*edges[:, :2].min(axis=0).tolist(), *edges[:, 2:].max(axis=0).tolist())
 
 
 def _touches(box: Box, others: Iterable[Box]) -> bool:

@@ -23,6 +23,7 @@ _MINOR_FACE = 0.84  # the most that another face counts as
 _KEPT_OF_FACE = 0.92  # of its box
 _FACE_RISK = 0.5  # a crop through a possible face loses this fraction of its worth, times the face's probability
 _KEPT_OF_SUBJECT = 0.9  # its worth over its area; with less, the subject is in what the crop removes
+_LARGE_CROP, _MOST_OF_SUBJECT = 0.3, 0.8  # a crop that takes more of the image must keep so much of the subject
 _SUBJECT_AREA = 0.25  # the subject is what this most valuable fraction of the image is worth more than the rest
 _ROUNDING = 0.99  # the delivered rectangle is rounded inward
 
@@ -71,6 +72,8 @@ class Cropper:
 
     def _is_harmless(self, box: Box) -> bool:
         if max(self._cut_faces(box), default=0) >= CERTAIN_FACE:
+            return False
+        if box.area < (1 - _LARGE_CROP) * self._picture.area and self.subject_in(box) < _MOST_OF_SUBJECT:
             return False
         return self._fraction(self._worth, box) >= _KEPT_OF_SUBJECT * box.area / self._picture.area
 

@@ -100,3 +100,10 @@ def test_black_frames_take_their_fades_with_them():
 def test_a_stop_in_sped_up_footage_is_no_stutter():
     assert stutter(np.tile([12.0, 9, 5, 0.8, 5, 9], 10)) == 0
     assert stutter(np.tile([9.0, 9, 9, 0.8, 9, 9], 10)) > 0.15
+
+
+@pytest.mark.parametrize(("top", "is_cropped"), [(225, True), (190, False)])
+def test_only_a_small_crop_may_take_a_part_of_the_subject(top, is_cropped):
+    worth = np.ones((288, 512), np.float32)
+    Box(200, 100, 300, 280).of(worth)[:] = 1.5
+    assert bool(Cropper(FRAME, [], worth).best_rectangle([Box(0, top, 512, 288)]).area) == is_cropped

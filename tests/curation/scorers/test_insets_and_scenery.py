@@ -9,6 +9,7 @@ from curation.scorers.overlays._planes import shared_edges
 from curation.scorers.overlays._regions import find_regions
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.overlays import is_on_black
+from curation.scorers.text.text_area import PPOCRTextArea
 from tests.curation.scorers.test_overlays import FRAME, findings, is_kept, write
 from tests.curation.scorers.test_quality import SHOTS, luma, warped
 
@@ -90,6 +91,19 @@ def test_before_a_fixed_camera_only_what_the_network_is_sure_of_counts(is_fixed,
     for shared in (None, shared_edges(frames)):
         found = find_regions(masks, frames, shared, FRAME, lambda image: [])
         assert sum(region.box.within(label).area > 0 for region in found) == regions
+
+
+@pytest.mark.parametrize(("step_px", "shown"), [(30, [0, 1, 2, 3, 4, 5]), (130, [2])], ids=["drifts", "jumps"])
+def test_a_name_is_followed_into_the_frames_in_which_the_network_misses_it(step_px, shown):
+    frames = luma(*SHOTS[0])[:1].repeat(6, axis=0)
+    for number in range(6):
+        write(frames[number : number + 1], "@river.walks", (160 + step_px * (number - 2)) % 400, 142)
+    masks = np.zeros((6, 36, 64), np.float32)
+    masks[2, 16:19, 20:35] = 0.999
+    found = find_regions(masks, frames, None, FRAME, PPOCRTextArea().boxes)
+    region = max(found, key=lambda each: each.probability)
+    assert np.flatnonzero(region.shown).tolist() == shown
+    assert (region.box.left < 110 and region.box.right > 340) == (step_px == 30)
 
 
 @pytest.mark.parametrize("scene_px", [0, 2], ids=["before a fixed camera", "in a pan"])
