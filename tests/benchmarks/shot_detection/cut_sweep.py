@@ -6,13 +6,16 @@
 Each cell is one H.264 video in which FFmpeg joins real shots. They come from the videos of cut_films.json, on which the
 networks were not trained. A transition is found if a cut lies within two frames of it, and every other cut is false.
 Rejected candidates do not count, although a job splits a shot at a likely one. The videos are kept in WORK.
+
+The second table counts the mixed frames that a job with the preset `clean` delivers, however faint they are. Its cells
+are those without graphics, with shots that are long enough for a clip.
 """
 
 import itertools
 import random
 import subprocess
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import av
@@ -20,6 +23,7 @@ import numpy as np
 
 from curation.cuts.pairs import plain_steps, thumb
 from curation.video.probe import probe
+from tests.benchmarks.clean_clips.clean_in_process import Clean
 from tests.benchmarks.harness import new_parser, print_table
 from tests.benchmarks.shot_detection.cut_datasets import LISTED, Labelled, load
 from tests.benchmarks.shot_detection.cut_peers import PEERS
@@ -30,6 +34,7 @@ UNSEEN_KINDS = ("radial", "hlslice", "squeezeh", "pixelize")
 """None of these is composed for training. All names are those of FFmpeg's xfade, whose `fade` is a dissolve."""
 SHOT_S = 5.0
 ALONE_S = 1.3  # for which a shot is shown between its transitions
+CLIP_S = 2.5  # likewise, where it is to give a clip
 TOLERANCE_FRAMES = 2
 SMALL = "scale=256:144:force_original_aspect_ratio=increase,crop=256:144,setsar=1"
 GRAPHICS = {
@@ -56,6 +61,7 @@ class Cell:
     rate_fps: int = 25
     repeats: int = 1
     motion: str = "any"
+    alone_s: float = ALONE_S
 
     @property
     def name(self) -> str:
@@ -115,7 +121,7 @@ def choose_shots(cell: Cell, shots: list[Path], count: int) -> list[Path]:
 
 def build(cell: Cell, shots: Sequence[Path], folder: Path) -> Labelled:
     """Join the shots. For `jump`, the plain cuts between them are returned as doubtful, so they do not count."""
-    rate, alone = cell.rate_fps, round(ALONE_S * cell.rate_fps)
+    rate, alone = cell.rate_fps, round(cell.alone_s * cell.rate_fps)
     overlap = cell.mixed_frames + 1 if cell.mixed_frames else 0  # xfade's first frame is still the old shot
     length, period = alone + 2 * overlap, alone + overlap
     pieces = []
@@ -135,7 +141,7 @@ def build(cell: Cell, shots: Sequence[Path], folder: Path) -> Labelled:
         spans.append(Span("gradual" if overlap else "hard", end - cell.mixed_frames * cell.repeats, end))
     graph += f",fps={rate * cell.repeats},{GRAPHICS[cell.graphics]}"
     inputs = [argument for shot in shots for argument in ("-i", shot)]
-    target = folder / f"{cell.name}-{len(shots)}.mp4"
+    target = folder / f"{cell.name}-{len(shots)}x{alone}.mp4"
     path = ffmpeg(target, *inputs, "-filter_complex", graph, "-preset", "superfast", "-threads", 1)
     return (path, spans[1::2], spans[::2]) if cell.kind == "jump" else (path, spans, [])
 
@@ -157,6 +163,31 @@ def summary(found: dict[Cell, float]) -> list[str]:
     return [*means, f"{found[worst]:.0%} ({worst.name})", f"{weak} of {len(found)}"]
 
 
+def delivered_mixed_frames(clips: Sequence[dict], truth: Sequence[Span]) -> list[int]:
+    """Return for each kept clip how many frames of these transitions it is delivered with."""
+    mixed = {number for span in truth for number in range(span.start, span.end)}
+    counts = []
+    for clip in (clip for clip in clips if not clip["reasons"]):
+        stored = range(clip["start_frame"], clip["start_frame"] + clip["frames"])
+        counts.append(len(mixed.intersection(stored[clip["clean_start_frame"] : clip["clean_end_frame"]])))
+    return counts
+
+
+def print_delivered(chosen: Sequence[Cell], shots: list[Path], transitions: int, folder: Path) -> None:
+    clean, rows = Clean(), {}
+    for cell in chosen:
+        fits = CLIP_S + 2 * (cell.mixed_frames + 1) / cell.rate_fps <= SHOT_S
+        if cell.graphics == "none" and cell.mixed_frames and fits:
+            path, truth, _ = build(replace(cell, alone_s=CLIP_S), choose_shots(cell, shots, transitions + 1), folder)
+            counts = delivered_mixed_frames(clean.clips(path), truth)
+            mixed = sum(span.end - span.start for span in truth)
+            row = np.array([transitions + 1, len(counts), np.count_nonzero(counts), mixed, sum(counts)])
+            for kind in ("all", cell.kind):
+                rows[kind] = rows.get(kind, 0) + row
+    header = ["kind", "shots", "delivered clips", "with a mixed frame", "mixed frames", "delivered"]
+    print_table(header, ([kind, *row] for kind, row in rows.items()))
+
+
 def main() -> None:
     parser = new_parser(__doc__)
     parser.add_argument("videos", type=Path)
@@ -170,10 +201,10 @@ def main() -> None:
     folder.mkdir(parents=True, exist_ok=True)
     shots = extract_shots(load(options.dataset, options.videos), folder)
     print(f"{len(shots)} shots")
-    rows = []
+    rows, chosen = [], [cell for cell in cells() if options.cells in cell.name]
     for name in options.detectors.split(","):
         find, found, false = PEERS[name](), {}, 0
-        for cell in (cell for cell in cells() if options.cells in cell.name):
+        for cell in chosen:
             path, truth, ignored = build(cell, choose_shots(cell, shots, options.transitions + 1), folder)
             cuts = find(path)
             found[cell] = 1 - len(without_counterpart(truth, cuts)) / len(truth)
@@ -181,6 +212,7 @@ def main() -> None:
             print(f"{name} {cell.name}: {found[cell]:.0%}", flush=True)
         rows.append([name, *summary(found), false])
     print_table(["detector", "found", "under graphics", "unseen kinds", "worst cell", "under 90 %", "false cuts"], rows)
+    print_delivered(chosen, shots, options.transitions, folder)
 
 
 if __name__ == "__main__":
