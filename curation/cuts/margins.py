@@ -10,8 +10,8 @@ from dataclasses import replace
 from curation.cuts.cut import MIN_CONFIDENCE, Cut
 from curation.video.info import VideoInfo
 
-_TAIL = 0.15  # of a gradual transition's length: its faint ends escape the detector
-_MIN_TAIL = 2  # frames, or half of a shorter one
+_TAIL = 0.25  # of a gradual transition's length: its faint ends escape the detector, and the trim of a clip's ends
+_MIN_TAIL = 3  # frames, or half of a shorter one
 _LIKELY = 0.4  # of the confidence that a cut needs; about half of such candidates are cuts
 
 

@@ -95,6 +95,7 @@ class ClipFrames(Mapping[str, Any]):
         job_findings: for a corrected clip, the bars and overlays that its job found.
         min_s: the shortest clip that is worth delivering.
         after_s: how long the source video continues after the clip.
+        is_cut_already: whether the user has chosen its ends, by `cuts.detector: off`.
     """
 
     sampled: Luma
@@ -108,6 +109,7 @@ class ClipFrames(Mapping[str, Any]):
     job_findings: Mapping[str, Any] = field(default_factory=dict)
     min_s: float = 0.0
     after_s: float = math.inf
+    is_cut_already: bool = False
 
     @property
     def count(self) -> int:

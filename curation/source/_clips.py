@@ -232,6 +232,7 @@ class SharedFrameScorers:
             job_findings=job_findings or {},
             min_s=self._settings.min_s,
             after_s=after_s,
+            is_cut_already=self._settings.detector == "off",
         )
 
     def score(

@@ -5,8 +5,9 @@ description: >-
 crop: auto
 rules:
   continuity: {min: 0.7}
+  end_change: {max: 2.5, on_error: keep}
   black: {max: 0.1}
-  exposure: {min: 0.18}
+  exposure: {min: 0.24}
   overlay_left: {max: 0.6}
   text_area: {max: 0.2}
   title_card: {max: 0.7}
@@ -15,11 +16,12 @@ rules:
   inset: {max: 0.8}
   split_screen: {max: 0.85}
   animated_still: {max: 0.9}
-  slideshow: {max: 0.7}
+  slideshow: {max: 0.6}
+  motion.coarse: {min: 0.01}
   sharpness: {min: 0.22}
   block_damage: {max: 0.85}
   shake: {max: 1.0}
-  stutter: {max: 0.2}
+  stutter: {max: 0.1}
   true_fps: {min: 4.4}
   replayed: {max: 0}
   flicker: {max: 0.3}

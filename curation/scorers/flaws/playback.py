@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
+from curation.errors import CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words
 from curation.scoring.scorer import SOURCE, ClipInput
@@ -27,13 +28,26 @@ class Playback(BuiltIn):
             better="low",
             words=Words("flicker", high="flicker"),
         ),
+        Column(
+            "end_change",
+            "number",
+            "ratio",
+            "how much faster the first or last half second changes than the interior",
+            "low",
+            words=Words("change at the ends", high="begins or ends in a transition"),
+        ),
     )
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]
 
-    def _score(self, clip: ClipInput) -> dict[str, float]:
+    def _score(self, clip: ClipInput) -> dict[str, Any]:
+        from curation.scorers.flaws.ends import end_change
         from curation.scorers.frames import frames_of
 
-        found = frames_of(clip).in_clean_range(clip.row).time_flaws
-        return {"replayed": round(found.replayed, 4), "flicker": round(found.flicker, 3)}
+        seen = frames_of(clip)
+        found, scene = seen.in_clean_range(clip.row).time_flaws, seen.scene(clip.row)
+        values = {"replayed": round(found.replayed, 4), "flicker": round(found.flicker, 3)}
+        if not seen.has_whole_run:
+            return values | {"end_change": CannotScore("too_long", "only the middle of a very long clip is examined")}
+        return values | {"end_change": round(end_change(scene.run, scene.rate_fps), 2)}

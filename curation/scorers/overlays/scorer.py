@@ -17,7 +17,7 @@ from curation.scoring.scorer import SOURCE, ClipInput, Context
 from curation.weights.registry import with_hashes
 
 if TYPE_CHECKING:
-    from curation.scorers.frames import ClipFrames
+    from curation.scorers.frames import ClipFrames, Scene
     from curation.scorers.overlays._repair import Overlay, Timeline
     from curation.scorers.overlays.overlays import Findings
 
@@ -79,7 +79,7 @@ class Overlays(BuiltIn):
     stage = SOURCE
     needs_luma = True
     needs = ("picture_area",)
-    version = 12
+    version = 13
     columns = (
         Column(
             "crop_area",
@@ -192,8 +192,11 @@ class Overlays(BuiltIn):
             edges = zip(Box._fields, found.faces, (width, height) * 2, strict=True)
             columns |= {f"face_{name}": at / side for name, at, side in edges}
         columns[CROP_SUBJECT] = found.subject
-        columns |= _range_columns(seen, timeline, found)
         columns["overlay_boxes"] = _stored_boxes(found.possible, timeline, (width, height))
+        columns |= _range_columns(seen, timeline, found, found.frames)
+        if seen.has_whole_run and not seen.is_cut_already:
+            settled = _settled(found.frames, seen.scene({**clip.row, **columns}), timeline)
+            columns |= _range_columns(seen, timeline, found, settled)
         try:
             columns["animated_still"] = seen.scene({**clip.row, **columns}).stillness
         except CannotScore as too_short:
@@ -232,18 +235,29 @@ def _timeline(seen: "ClipFrames") -> "Timeline":
     return timeline._replace(min_s=max(_SHORTEST_S, seen.min_s), after_s=seen.after_s)
 
 
-def _range_columns(seen: "ClipFrames", timeline: "Timeline", found: "Findings") -> dict[str, Any]:
+def _settled(frames: range, scene: "Scene", timeline: "Timeline") -> range:
+    """Return the frames of a scene without its unsettled ends, or all of them if too few would remain."""
+    from curation.scorers.flaws.ends import settled_range
+
+    inside = settled_range(scene.run, scene.rate_fps)
+    settled = frames[inside.start : inside.stop]
+    return settled if timeline.duration_s(settled) >= timeline.min_s else frames
+
+
+def _range_columns(seen: "ClipFrames", timeline: "Timeline", found: "Findings", frames: range) -> dict[str, Any]:
     from curation.cuts.continuity import continuity
     from curation.scorers.flaws.measures import is_black
     from curation.scorers.overlays._repair import trim_reason
 
     columns: dict[str, Any] = {each.name: None for each in _RANGE}
-    frames = found.frames
     if frames == timeline.whole:
         return columns
     start_s, end_s = timeline.edges_s[[frames.start, frames.stop]].round(6).tolist()
     columns |= range_columns(CleanRange(frames.start, frames.stop, start_s, end_s))
-    columns["clean_reason"] = trim_reason(frames, found.flawed, found.possible)
+    if found.frames == timeline.whole:
+        columns["clean_reason"] = "a possible transition"
+    else:
+        columns["clean_reason"] = trim_reason(found.frames, found.flawed, found.possible)
     if seen.candidates is not None:
         columns["clean_continuity"] = continuity(seen.candidates, frames.start, frames.stop)
     if seen.has_whole_run:

@@ -18,7 +18,7 @@ def cut(start, end, confidence=1.0):
     ("cuts", "candidates", "left_out"),
     [
         ([cut(100, 100)], [], [(100, 100)]),
-        ([cut(0, 20), cut(100, 140)], [], [(0, 23), (94, 146)]),
+        ([cut(0, 20), cut(100, 140)], [], [(0, 25), (90, 150)]),
         ([cut(100, 100)], [cut(110, 110, 0.3), cut(290, 296, 0.2)], [(100, 100), (110, 110), (290, 296)]),
         ([], [cut(150, 150, 0.15), cut(10, 10, 0.15)], []),  # too weak, also near an end
         ([], [cut(150, 150, 0.4), cut(200, 200, 0.3)], [(150, 150), (200, 200)]),  # a part is split again
@@ -34,7 +34,7 @@ def test_margins(cuts, candidates, left_out):
 
 def test_an_end_that_was_measured_gets_no_margin():
     (found,) = with_margins([replace(cut(100, 140), exact_start=True)], [], 300, 25, 2.0)
-    assert (found.start_frame, found.end_frame) == (100, 146)
+    assert (found.start_frame, found.end_frame) == (100, 150)
 
 
 def test_a_higher_confidence_for_cuts_splits_less():

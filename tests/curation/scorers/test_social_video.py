@@ -77,6 +77,16 @@ def test_a_word_that_shows_for_half_a_second_is_found_unless_it_is_known():
     assert not search.at_sudden_changes(run, known=[Overlay(WORD.grown(20, 10), 0.9, (range(50),))])
 
 
+def test_a_caption_is_found_although_the_frame_beside_its_change_shows_a_pause():
+    frames = luma(*SHOTS[0], step=1).copy()
+    write(frames[14:22], "REALLY", 195, 240, size=1.1)
+    captioned = frames.copy()
+    write(captioned, "SURELY", 195, 240, size=1.1)
+    opacity = np.clip((np.arange(50) - 26) / 10, 0, 1)[:, None, None]
+    search, run = search_in((frames * (1 - opacity) + captioned * opacity).astype(np.uint8))
+    assert any(each.shows_in(range(14, 22)) for each in search.at_sudden_changes(run, known=[]))
+
+
 def test_neither_a_sign_in_the_scene_nor_a_light_that_comes_on_is_a_caption():
     scene = luma(*SHOTS[0])[:1].copy()
     write(scene, "BAKERY", 150, 100, size=1.1)
@@ -147,9 +157,14 @@ def test_a_screen_recording_loses_its_button_and_its_last_seconds(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("scorer", "stored"), [(Bars(), "picture_area@2"), (Overlays(), "crop_area@9+979224b2+ada48d64")]
+    ("scorer", "stored"),
+    [
+        (Bars(), "picture_area@2"),
+        (Overlays(), "crop_area@9+979224b2+ada48d64"),
+        (Overlays(), "crop_area@12+436b1202+ada48d64"),
+    ],
 )
-def test_the_crops_that_0_8_stored_are_not_outdated(scorer, stored):
+def test_the_crops_that_releases_stored_are_not_outdated(scorer, stored):
     assert full_version(stored) == scorer.model(scorer.columns[0])
 
 

@@ -44,7 +44,7 @@ MEASURED = {
 MEASURED |= {"scan", "crop_area", "overlay_area", "text_area.cropped", "sharpness", "exposure", "graphics"}
 MEASURED |= {"split_screen", "slideshow", "shake", "repeated_frames", "stutter", "true_fps", "continuity"}
 MEASURED |= {"frame_drift", "fine_detail", "real_scale", "block_damage", "blended_frames", "flat_color"}
-MEASURED |= {"replayed", "flicker"}
+MEASURED |= {"replayed", "flicker", "end_change"}
 MEASURED |= {"overlay_left", "title_card", "screen_recording", "inset", "animated_still", "text_area.masked"}
 
 
