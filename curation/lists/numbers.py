@@ -1,4 +1,9 @@
-"""Numbers as spreadsheets write them, with a decimal point or a decimal comma: `1,234.5`, `1.234,5`, `4,5E+03`."""
+"""Numbers as spreadsheets write them, with a decimal point or a decimal comma: `1,234.5`, `1.234,5`, `4,5E+03`.
+
+Without a hint in its column, `1,234` follows the other columns. If they give none either, it is a decimal in a list
+that is separated by semicolons, and text in any other. `1.234` is a decimal, except in a list with semicolons whose
+other columns have decimal commas.
+"""
 
 import re
 from typing import Literal

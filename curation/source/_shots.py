@@ -1,4 +1,9 @@
-"""A source's shot detection, range by range, and the frames that this pass keeps for the scores."""
+"""A source's shot detection, range by range, and the frames that this pass keeps for the scores.
+
+The reduced frames wait in memory until they are scored. For a video of more than about ten minutes, they wait in the
+dataset instead. Such a video is decoded a second time if it is smaller than 640x360, if its format changes, or if less
+than 10 GB of disk is free.
+"""
 
 from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress

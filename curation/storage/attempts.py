@@ -11,6 +11,9 @@ S3 or GCS. To revoke it, its driver or successor marks it and then deletes its f
 mark, or finds nothing to move. On a disk, a deletion is a rename into the folder, and fails likewise.
 
 An object store cannot tie a deletion to another object. There, a late one arrives and is undone (`_spares`).
+
+A lock on a local disk cannot be lost, so its holder writes its files directly. Some files, such as edits, are created
+only if they do not exist yet. On an object store, these are protected only by the check.
 """
 
 import errno

@@ -1,4 +1,8 @@
-"""What turns out only once videos are downloaded: that two rows are one video, and that a server opts out."""
+"""What turns out only once videos are downloaded: that two rows are one video, and that a server opts out.
+
+A copy in a remote archive, or of unknown size, is recognised only after its download. A copy in a remote archive passes
+its caption on only in the next run.
+"""
 
 import shlex
 
