@@ -14,12 +14,12 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.entries import CAPTION, values_by_span
+from curation.dataset.entries import CAPTION, Given, values_by_span
 from curation.plural import plural
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.migrations.inputs import accepted_sources
-from pipelines.inputs.found import Found, tables
+from pipelines.inputs.found import Changed, Found, tables
 
 CHANGED = "input_changed"
 _AT_ONCE = 1000
@@ -78,29 +78,42 @@ class Parts:
         self._con.unregister("asked")
         return {uri: values_by_span(list(map(json.loads, parts)))[0][1] for uri, parts in found}
 
-    def compare(self, dataset: Dataset) -> tuple[list[dict[str, Any]], list[str]]:
+    def compare(
+        self, dataset: Dataset, update: Callable[[Changed], set[str]]
+    ) -> tuple[list[dict[str, Any]], list[str]]:
         """After `survey`, find the sources of the dataset whose spans, captions or columns are others now.
 
-        Returns rows that take them out of the dataset, so that they are curated again, and what to tell the user.
-        Those without a stored hash keep their clips; so do those that may no longer be there.
+        `update` changes the stored clips of as many as it can, and returns these. The others are curated again, unless
+        they have no stored hash or may no longer be there. Returns rows that take them out, and what to tell the user.
         """
         con = self._con
-        differing = """
+        sql = """
+            SELECT decode(uri), coalesce(now, 0), size_now IS NOT NULL, status = 'failed', hash IS NOT NULL
             FROM done JOIN (SELECT uri, size AS size_now FROM named) USING (uri) ANTI JOIN pending USING (uri)
             LEFT JOIN (SELECT uri, bit_xor(DISTINCT digest) AS now FROM parts GROUP BY uri) USING (uri)
             WHERE coalesce(hash, 0) != coalesce(now, 0) AND status != 'duplicate'
         """
-        again = "(status = 'failed' OR (hash IS NOT NULL AND size_now IS NOT NULL))"
-        changed, kept = {}, 0
-        if con.execute("SELECT 1 FROM parts UNION ALL SELECT 1 FROM done WHERE hash != 0 LIMIT 1").fetchall():
-            changed = dict(con.execute(f"SELECT decode(uri), coalesce(now, 0) {differing} AND {again}").fetchall())
-            ((kept,),) = con.execute(f"SELECT count(*) {differing} AND NOT {again}").fetchall()
-        accepted = accepted_sources(dataset, changed)
+        if not con.execute("SELECT 1 FROM parts UNION ALL SELECT 1 FROM done WHERE hash != 0 LIMIT 1").fetchall():
+            return [], []
+        hashes, unseen, kept = {}, set(), 0
+        for uri, now, is_found, has_failed, has_hash in con.execute(sql).fetchall():
+            if not (has_failed or has_hash):
+                kept += 1
+                continue
+            hashes[uri] = now
+            if not (has_failed or is_found):
+                unseen.add(uri)
+        accepted = accepted_sources(dataset, hashes)
         for row in accepted:
-            del changed[row["source_uri"]]
-        kept += len(accepted)
+            del hashes[row["source_uri"]]
+        updated = update(Changed(hashes, unseen, self.types, self._given)) if hashes else set()
+        left = hashes.keys() - updated
+        changed = left - unseen
+        kept += len(accepted) + len(left & unseen)
         what = "spans, captions or columns"
         said = [f"the {what} of {plural(len(changed), 'video')} have changed; they are curated again"] * bool(changed)
+        if updated:
+            said.append(f"updated the captions or columns of {plural(len(updated), 'video')}")
         if changed and self.have_spans():
             said.append("if a video's spans changed, its clips get new ids; manual choices stay with their frames")
         if kept:
@@ -112,12 +125,25 @@ class Parts:
         rows = [failed_row(uri, CHANGED, f"its {what} have changed", input_hash=-1) for uri in sorted(changed)]
         return rows + accepted, said
 
+    def _given(self, uris: list[str]) -> dict[str, Given]:
+        """Return what a worker would be told about each of these sources."""
+        self._con.register("asked", pa.table({"uri": pa.array([uri.encode() for uri in uris], pa.binary())}))
+        sql = "SELECT decode(uri), list(part ORDER BY place) FROM parts SEMI JOIN asked USING (uri) GROUP BY uri"
+        parts = dict(self._con.execute(sql).fetchall())
+        self._con.unregister("asked")
+        start = self._json_start()
+        return {uri: Given.loads(f"{start}{', '.join(dict.fromkeys(parts.get(uri, ())))}]}}") for uri in uris}
+
+    def _json_start(self) -> str:
+        """Return the JSON of a `Given` up to its first part."""
+        common = {"types": self.types, "commas": self.commas, "place": self.place, "parts": []}
+        return json.dumps(common).removesuffix("]}")
+
     def of_pending(self) -> Callable[[bytes], tuple[str, int]]:
         """Gives the parts of a source as JSON, and their hash. It must be asked about all pending uris, in order."""
         groups = groupby(self._pending(), lambda row: row[0])
         described, rows = next(groups, (None, iter(())))
-        common = {"types": self.types, "commas": self.commas, "place": self.place, "parts": []}
-        start = json.dumps(common).removesuffix("]}")
+        start = self._json_start()
         nothing = f"{start}]}}", 0
 
         def given(uri: bytes) -> tuple[str, int]:

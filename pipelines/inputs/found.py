@@ -3,7 +3,7 @@
 import hashlib
 import json
 import os
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 from itertools import islice
 from typing import Any, NamedTuple
@@ -12,6 +12,7 @@ import fsspec
 import pyarrow as pa
 from fsspec.implementations.local import LocalFileSystem
 
+from curation.dataset.entries import Given
 from curation.fetch.identity import local_version, remote_version
 from curation.fetch.input_policy import Forbidden, from_environment
 from curation.fetch.location import file_system, is_web, local_path, local_uri, readable
@@ -49,6 +50,22 @@ class Found(NamedTuple):
     def having(self, **more: Any) -> "Found":
         """With those of these keys in its part that are not empty."""
         return self._replace(part=(self.part or {}) | {key: value for key, value in more.items() if value} or None)
+
+
+class Changed(NamedTuple):
+    """Sources of a dataset of which the inputs say something else now.
+
+    Attributes:
+        hashes: by URI, the new `input_hash`.
+        unseen: those whose size is unknown, so that they may not be there.
+        types: of the job's columns, as in `Given`.
+        given: looks up what the inputs say about some of them.
+    """
+
+    hashes: Mapping[str, int]
+    unseen: Collection[str]
+    types: Mapping[str, str]
+    given: Callable[[list[str]], dict[str, Given]]
 
 
 class Reading:

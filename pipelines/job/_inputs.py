@@ -1,6 +1,7 @@
 """Read a job's inputs, and tell its spec which captions and columns they give."""
 
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import pyarrow as pa
 
@@ -35,6 +36,7 @@ from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import stored_job
 from pipelines.spec.earlier_job import earlier_dataset
 from pipelines.store.commit import replace_sources
+from pipelines.store.input_changes import update_clips
 from pipelines.store.rename import rename_sources
 
 _QUIET_S = 3.0
@@ -125,7 +127,7 @@ def _for_partition(spec: Spec, is_empty: bool) -> Spec:
 
 
 def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Progress], None]) -> Survey:
-    """What this run has to do. Sources whose content or description has changed leave the dataset to be curated again.
+    """What this run has to do. Sources whose content or spans have changed leave the dataset to be curated again.
 
     Raises:
         NoRoom: see there.
@@ -159,7 +161,7 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
     duplicates = _duplicates(work) if work.pending else {}
     known = work.stored_duplicates() | duplicates
     named.remarks += named.parts.borrow(known)
-    described_anew, remarks = named.parts.compare(dataset)
+    described_anew, remarks = named.parts.compare(dataset, partial(update_clips, dataset, spec.gates))
     named.remarks += remarks
     if described_anew:
         replace_sources(dataset, described_anew, same_content=True)

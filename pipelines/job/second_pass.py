@@ -26,6 +26,7 @@ from pipelines.job._stored_clips import mismatched_transcripts, score_clips, uns
 from pipelines.job.curate import Curation, deferred
 from pipelines.job.saved_rules import SavedChanges
 from pipelines.spec import Spec
+from pipelines.store.input_changes import MADE_OF_CAPTION
 from pipelines.store.unscored import Unscored
 
 
@@ -46,9 +47,10 @@ def _score(job: Curation, lacking: Iterator[Unscored]) -> None:
 
 
 def lacking_custom_scores(spec: Spec, dataset: Dataset, *, resumed: bool) -> Iterator[Unscored]:
-    """Yield the clips that lack a custom score or an answer, which only those of an earlier run can."""
+    """Yield the clips of an earlier run that lack a custom score, an answer, or the score of a corrected caption."""
     tasks, later = spec.scoring_tasks(), deferred(spec)
-    custom = {*columns_of(spec.imported_scorers.values()), *(each.column for each in spec.asked_columns())} - later
+    custom = {*columns_of(spec.imported_scorers.values()), *(each.column for each in spec.asked_columns())}
+    custom = (custom | (MADE_OF_CAPTION & given_by(tasks))) - later
     if resumed and custom:
         gated = custom.intersection(spec.gates)  # a clip that passes its gate now lacks the later scores
         yield unscored_clips(spec, dataset, only(tasks, given_by(tasks) - later if gated else custom), None)

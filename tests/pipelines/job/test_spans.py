@@ -104,15 +104,15 @@ def test_spans_may_overlap_repeat_and_lie_outside(tmp_path: Path, video: Path) -
 
 
 @pytest.mark.long
-def test_a_changed_row_is_curated_again_and_an_earlier_release_keeps_its_clips(tmp_path: Path, video: Path) -> None:
+def test_a_changed_span_is_curated_again_and_an_earlier_release_keeps_its_clips(tmp_path: Path, video: Path) -> None:
     said: list[str] = []
     header = "uri,start,end,caption,n\n"
     spec = listed(tmp_path, video, f"{header}a.mp4,0,2,one,1\nb.mp4,5,7,other,2\n")
     shutil.copy(video, tmp_path / "b.mp4")
     assert run(spec) == run(spec, said) == [(0.0, 2.0, "one"), (5.0, 7.0, "other")]
     assert said == []
-    listed(tmp_path, video, f"{header}a.mp4,0,2,better,1.5\nb.mp4,5,7,other,2\n")
-    assert run(spec, said) == [(0.0, 2.0, "better"), (5.0, 7.0, "other")]
+    listed(tmp_path, video, f"{header}a.mp4,0,3,better,1.5\nb.mp4,5,7,other,2\n")
+    assert run(spec, said) == [(0.0, 3.0, "better"), (5.0, 7.0, "other")]
     assert said == [
         "the spans, captions or columns of 1 video have changed; they are curated again",
         "if a video's spans changed, its clips get new ids; manual choices stay with their frames",
@@ -121,7 +121,7 @@ def test_a_changed_row_is_curated_again_and_an_earlier_release_keeps_its_clips(t
     sources = tmp_path / "out/sources/part-00000.parquet"
     pq.write_table(pq.read_table(sources).drop_columns("input_hash"), sources)
     listed(tmp_path, video, f"{header}a.mp4,1,3,new,1\nb.mp4,5,7,other,2\n")
-    assert run(spec, said) == [(0.0, 2.0, "better"), (5.0, 7.0, "other")]
+    assert run(spec, said) == [(0.0, 3.0, "better"), (5.0, 7.0, "other")]
     assert said[0].startswith("2 videos keep the clips of an earlier run")
 
 
