@@ -126,7 +126,7 @@ class Replacement(NamedTuple):
 def tag_field(tag: str) -> str:
     """Return a tag's field in the journal. Raises DatasetError."""
     if not re.fullmatch(DECISION_NAME, tag):  # rules name tags as they name sets
-        raise DatasetError(f"{tag!r} cannot name a tag: use letters, digits, and - _ . after the first letter")
+        raise DatasetError(f"{tag!r} cannot name a tag: use A-Z, a-z, 0-9, and - _ . after the first letter")
     return TAG + tag
 
 

@@ -176,7 +176,7 @@ def _durations(part: PartScores) -> pa.Table:
 def write_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Sequence[float]) -> None:
     """Write a set of clips, in the place of one of the same name. Raises RulesError for what is no name."""
     if not re.fullmatch(DECISION_NAME, name):
-        raise RulesError(f"{name!r} cannot name a set of clips: use letters, digits, and - _ . after the first letter")
+        raise RulesError(f"{name!r} cannot name a set of clips: use A-Z, a-z, 0-9, and - _ . after the first letter")
     with transaction(dataset):
         discard(dataset, rule.SET + name)
         dataset.storage.write(f"sets/{name}.parquet", parquet_bytes(pa.table([clip_ids, likeness], SET)))

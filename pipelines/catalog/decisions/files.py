@@ -55,7 +55,7 @@ _RECORD = b"clipmill_decision"  # key of the Parquet file's metadata
 def check_name(name: str) -> str:
     """`name`, when it can be a file name everywhere. Raises DatasetError."""
     if not re.fullmatch(DECISION_NAME, name):
-        raise DatasetError(f"{name!r} cannot name a decision: use letters, digits, and - _ . after the first letter")
+        raise DatasetError(f"{name!r} cannot name a decision: use A-Z, a-z, 0-9, and - _ . after the first letter")
     return name
 
 

@@ -490,6 +490,9 @@ class DecidePage:
         return False
 
     async def _download(self, kind: str) -> None:
+        if wrong := self._unreadable():
+            ui.notify(f"cannot be downloaded: {wrong}", type="negative", multi_line=True)
+            return
         if self.view.saved and not await self._as_saved():
             return
         ui.navigate.to(f"/d/{quote(self.data.name)}/download.{kind}?{self.view.query()}")

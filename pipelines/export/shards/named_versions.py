@@ -46,7 +46,7 @@ def keep_version(
         DatasetError: the name is taken or not allowed, a shard is missing or damaged, or an export is running.
     """
     if not re.fullmatch(DECISION_NAME, name) or name.startswith(("run-", "subset-")):
-        allowed = "letters, digits, and - _ . after the first letter, and do not begin with run- or subset-"
+        allowed = "A-Z, a-z, 0-9, and - _ . after the first letter, and do not begin with run- or subset-"
         raise DatasetError(f"{name!r} cannot name a version: use {allowed}")
     return as_owner_of_export(versions.storage, versions.name, lambda: _keep(versions, name, show, verify, holder))
 

@@ -33,7 +33,7 @@ def job_name(output: str, root: Storage, source: str = "spec") -> str:
     for base in (root.url(), root.root.rstrip("/")):
         name = name.removeprefix(base.rstrip("/") + "/")
     if not is_job_id(name):
-        allowed = "use up to 100 letters, digits, and - _ . without spaces, and begin with a letter or digit"
+        allowed = "use up to 100 of A-Z, a-z, 0-9, and - _ . without spaces, and begin with a letter or digit"
         said = f"{output!r} is not a name for a job and its folder; {allowed}"
         raise JobError(422, f"{source}: output: {said}", {"output": said})
     if root.is_local and os.path.islink(root.path(name)):

@@ -81,7 +81,7 @@ _PROPOSED = {"decision.preset": presets.DEFAULT}
 _SET_BY_PRESET = ("decision.crop", "on_error")
 _HERE = {
     "input.uris": "Files, folders or lists of videos, such as a CSV, by their paths or URLs.",
-    "output": "It names the job and its dataset. Use letters, digits, and - _ .",
+    "output": "It names the job and its dataset. Use A-Z, a-z, 0-9, and - _ .",
     "decision.preset": "clean crops bars and logos, and drops flawed clips and copies. none keeps every clip. "
     "You can change filters later.",
     "clips.min": "Shorter shots give no clip.",

@@ -105,6 +105,9 @@ def test_rules_that_keep_nothing_are_said_and_a_reload_shows_the_last_that_could
     page.get_by_label("text_area at least").fill("0.4")
     expect(page.get_by_text("cannot be saved: rules.text_area: the lower bound 0.4 lies above")).to_be_visible()
     expect(page.locator('[data-test="kept-clips"]')).to_have_text("0")
+    page.get_by_role("button", name="Download").click()
+    page.get_by_text("CSV", exact=True).click()
+    expect(page.get_by_text("cannot be downloaded: rules.text_area: the lower bound")).to_be_visible()
     page.get_by_label("text_area at least").fill("1e39")  # infinite among the scores, which are float32
     expect(page.get_by_text("cannot be saved: rules.text_area.min: the number is too large")).to_be_visible()
     page.get_by_label("text_area at least").fill("")

@@ -76,12 +76,15 @@ def test_shards_are_written_kept_and_released(laptop, address, out, run):
     laptop.get_by_role("button", name="Write shards").click()
     expect(laptop.locator(".state")).to_have_text("current")
     expect(laptop.locator(".version")).to_contain_text(re.compile(f"{versions.newest()}.*12 clips", re.S))
-    laptop.get_by_label("Name to keep").fill("no good")
+    laptop.get_by_label("Name to keep").fill("Größe")
     laptop.get_by_role("button", name="Keep").click()
-    expect(laptop.locator("#outcome")).to_contain_text("cannot name a version")
+    expect(laptop.locator("#outcome")).to_contain_text("cannot name a version: use A-Z, a-z")
     laptop.get_by_label("Name to keep").fill("march")
-    laptop.get_by_role("button", name="Keep").click()
+    kept = []
+    laptop.route("**/shards/keep", lambda route: kept.append(route.continue_()))
+    laptop.get_by_role("button", name="Keep").dblclick()
     expect(laptop.locator(".version")).to_contain_text("kept as march by ada")
+    assert len(kept) == 1
     train = laptop.locator(".version").get_by_role("link", name="Train")
     expect(train).to_have_attribute("href", f"/jobs/{out.name}/train?export=default&hold=march")
 
@@ -185,10 +188,14 @@ def test_shards_are_behind_a_new_column_but_not_behind_a_touched_file(out):
     assert state(out) == ("current", "")
 
 
-def test_shards_are_current_after_a_takedown(out):
+def test_shards_are_current_after_a_takedown_and_unsaved_filters_are_pointed_out(laptop, address, out):
     export(str(out), "default")
     clipmill.remove(out, clipmill.open(out)[0].source_uri)
     assert state(out) == ("current", "")
+    laptop.goto(f"{address}/d/{out.name}/shards?decision=default&rules=%7B%7D")
+    expect(laptop.locator(".state")).to_have_text("current")
+    expect(laptop.locator("main")).not_to_contain_text(re.compile("scored since|outdated"))
+    expect(laptop.get_by_role("alert")).to_contain_text("not saved")
 
 
 def test_shards_that_went_stale_behind_the_page_are_not_downloaded(laptop, address, out):

@@ -86,7 +86,7 @@ $("exports").onclick = (event) => {
     event.preventDefault();
     download(target).catch(complain);
   }
-  if (event.detail > 1) return;  // the second of a double click
+  if (event.detail > 1 && target.matches("button")) return event.preventDefault();  // the second of a double click, also on Keep
   if (action === "write" || action === "renew" || (action === "release" && confirm(`${loss} Release it?`))) act(action, target, hold);
 };
 $("exports").onsubmit = (event) => {
