@@ -1,7 +1,4 @@
-"""The tables of captions among a job's uploads, read as the job reads them, and written again with other rows.
-
-The tables of a folder whose names differ only in the suffix count as one, which is known by that common stem.
-"""
+"""The tables of captions among a job's uploads, read as the job reads them, and written again with other rows."""
 
 import csv
 import io
@@ -15,12 +12,11 @@ from typing import Any, NamedTuple
 from curation.lists.layout import Layout, Video, plain_name
 from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES, CaptionTable, records_of
 from pipelines.inputs._rows import Rows
-from pipelines.inputs._tree import InArchive
+from pipelines.inputs._tree import Tree
 from pipelines.inputs.found import Reading
 from pipelines.spec.sections import Input
 
 TABLE_SUFFIXES = (".csv", ".tsv", ".jsonl", ".parquet", ".xlsx")
-STEM_OF_LINES = "prompts"  # of `videos.txt` with its captions
 
 Cells = dict[str, Any]
 RowsByKey = dict[str, list[Cells]]
@@ -35,14 +31,15 @@ class Table(NamedTuple):
     separator: str
 
 
-def table_stem(name: str) -> str | None:
-    """Return the table that a file of this name is a part of, if it can be one."""
-    folder, leaf = posixpath.split(name)
-    if leaf in (*VIDEO_LINES, *CAPTION_LINES):
-        return posixpath.join(folder, STEM_OF_LINES)
-    if TABLE.fullmatch(leaf) or leaf.lower().endswith(TABLE_SUFFIXES):
-        return posixpath.splitext(name)[0]
-    return None
+def may_be_table(name: str) -> bool:
+    """Return whether a file has the name of a table, or of a part of one."""
+    leaf = posixpath.basename(name)
+    return leaf in (*VIDEO_LINES, *CAPTION_LINES) or bool(TABLE.fullmatch(leaf)) or is_table_only(name)
+
+
+def is_table_only(name: str) -> bool:
+    """Return whether a file of this name can be nothing but a table."""
+    return name.lower().endswith(TABLE_SUFFIXES)
 
 
 def as_lines(rows: RowsByKey) -> bytes:
@@ -55,17 +52,33 @@ def as_lines(rows: RowsByKey) -> bytes:
     return "".join(lines).encode(errors="backslashreplace")
 
 
-class TableEditor:
-    """Reads and combines tables. All names are below `root`, which has the files `names`."""
+class _WithFiles(NamedTuple):
+    """A tree in which only these files, by their paths, can be read. They hide the other parts of a table."""
 
-    def __init__(self, root: str, names: Collection[str], options: Input) -> None:
-        self._root, self._names = root, names
+    tree: Tree
+    files: Mapping[str, bytes]
+
+    def names(self, folder: str) -> Collection[str]:
+        own = {posixpath.basename(path) for path in self.files if posixpath.dirname(path) == folder}
+        return own if own.intersection(VIDEO_LINES) and own.intersection(CAPTION_LINES) else self.tree.names(folder)
+
+    def read(self, path: str) -> bytes:
+        if path not in self.files:
+            raise ValueError("it was not read")
+        return self.files[path]
+
+
+class TableEditor:
+    """Reads and combines tables. All names are below `root` in the tree."""
+
+    def __init__(self, root: str, tree: Tree, options: Input) -> None:
+        self._root, self._tree = root, tree
         self._reading = Reading(options, lambda sentence: None)
 
     def parse(self, name: str, files: Mapping[str, bytes]) -> Table:
         """Read the table `name` among these files. Raises ValueError."""
-        tree = InArchive(self._root, {**dict.fromkeys(self._names, "it was not read"), **files})
-        path = tree.path(name)
+        tree = _WithFiles(self._tree, {f"{self._root}/{each}": data for each, data in files.items()})
+        path = f"{self._root}/{name}"
         as_read, named = CaptionTable(path, tree, self._reading), Rows(path, self._reading)
         rows: RowsByKey = defaultdict(list)
         separator = ""
@@ -85,8 +98,10 @@ class TableEditor:
     def readers(self, table: Table, videos: Iterable[str]) -> dict[str, set[str]]:
         """Return which of these videos each row describes. A row may leave out its video's folder or suffix."""
         found: dict[str, set[str]] = defaultdict(set)
+        folder = f"{posixpath.dirname(table.as_read.path)}/"
         for video in videos:
-            if (key := table.as_read.key_of(f"{self._root}/{video}")) is not None:
+            path = f"{self._root}/{video}"
+            if path.startswith(folder) and (key := table.as_read.key_of(path)) is not None:
                 found[key].add(video)
         return dict(found)
 

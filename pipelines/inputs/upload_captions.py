@@ -1,62 +1,94 @@
-"""The captions among a job's uploads: how new ones join those that are there, and how a video's own are taken out.
+"""The captions among a job's uploads: they are collected as they arrive, and merged once when the job is queued.
 
-An upload lasts until the job is queued, and its files arrive in any order. So the job's folder keeps its state:
+An upload's files come in any order, so the job's folder keeps its state:
 
-    .upload/refused.json    videos that were refused as namesakes; their captions are held back
-    .upload/arrived/NAME    an empty file for each video that is new
-    .upload/before/NAME     the sidecar or table that a new one has replaced, or an empty file if there was none
+    .upload/1/NAME, .upload/2/NAME    files of captions; a table or a repeated name begins the next batch
+    .upload/arrived/NAME              an empty file for each video that is new
+    .upload/refused.json              videos that were refused as namesakes; their captions are held back
+    .upload/unfinished                the upload was cancelled, perhaps before its first file
+    .upload/problems.json             after the merge: which files have not given all their captions, and why
 """
 
 import json
 import posixpath
-from collections.abc import Collection, Iterable
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from curation.data_files import read_yaml
 from curation.storage.storage import TEMPORARY_PREFIX, Storage
-from pipelines.inputs._caption_tables import CAPTION_LINES, VIDEO_LINES
-from pipelines.inputs._metadata import possible_sidecars
-from pipelines.inputs._sidecars import names_beside
+from pipelines.inputs._caption_folder import CaptionFolder, OwnCaptions, Place, sidecar_readers
+from pipelines.inputs._caption_merge import Outcome, merge, read_table, usual_name
 from pipelines.inputs._tree import FILE_BYTES
-from pipelines.inputs._upload_tables import STEM_OF_LINES, RowsByKey, Table, TableEditor, as_lines, table_stem
+from pipelines.inputs._upload_tables import is_table_only, may_be_table
 from pipelines.inputs.folder import has_films_name
 from pipelines.spec.sections import Input
 
 FOLDER = "uploads"
+STATE = ".upload"
 MOST_BYTES = FILE_BYTES
 """Of a file of captions. A job reads no larger one."""
-_STATE = ".upload"
-_REFUSED, _ARRIVED, _BEFORE = f"{_STATE}/refused.json", f"{_STATE}/arrived", f"{_STATE}/before"
+_ARRIVED, _UNFINISHED = "arrived", "unfinished"
+_REFUSED, _PROBLEMS = f"{STATE}/refused.json", f"{STATE}/problems.json"
+_PLAIN_OPTIONS = Input(uris=[FOLDER])
+_NOWHERE = f"upload://{FOLDER}"  # a root at which no file is looked for on the disk
 
 
-class OwnCaptions(NamedTuple):
-    """The files with the captions of some videos, by their names in `uploads/`.
+class Matches(NamedTuple):
+    """What a job would make of chosen files: the `captions` of each video, and the rest as in `Outcome`."""
 
-    Attributes:
-        sidecars: those that only these videos read.
-        tables: those with rows that only these videos read.
-        shared: sidecars, and tables with rows, that other videos read too.
-        unreadable: tables that may have rows of these videos.
-    """
-
-    sidecars: list[str]
-    tables: list[str]
-    shared: list[str]
-    unreadable: list[str]
+    captions: dict[str, list[str]]
+    readers: dict[str, list[str]]
+    problems: dict[str, str]
 
 
-class _Stored(NamedTuple):
-    """A table, and the files that it was read from."""
+def is_unfinished(storage: Storage) -> bool:
+    """Return whether a job has an upload that nobody has declared whole."""
+    return bool(storage.folders(STATE)) or storage.exists(f"{STATE}/{_UNFINISHED}")
 
-    table: Table
-    files: list[str]
+
+def note_unfinished(storage: Storage) -> None:
+    """Record that a job still lacks its upload."""
+    storage.write(f"{STATE}/{_UNFINISHED}", b"")
 
 
 def end_upload(storage: Storage) -> None:
-    """Make what was uploaded to a job final."""
-    storage.remove_tree(_STATE)
+    """Merge the collected captions into `uploads/`. After a kill, doing so again gives the same."""
+    problems = {}
+    if is_unfinished(storage):
+        captions = UploadedCaptions(storage)
+        folder, outcome = captions.merged(captions.place)
+        folder.save(storage, FOLDER)
+        problems = outcome.problems
+    storage.remove_tree(STATE)
+    if problems:
+        storage.write(_PROBLEMS, json.dumps(problems).encode())
+
+
+def last_problems(storage: Storage) -> dict[str, str]:
+    """Return the `Outcome.problems` of a job's last upload."""
+    return dict(_read_json(storage, _PROBLEMS))
+
+
+def preview(
+    storage: Storage | None, videos: Collection[str], files: Mapping[str, bytes], left_out: Collection[str]
+) -> Matches:
+    """Merge files in memory, into a job's uploads or into none. `left_out`: videos whose captions are held back."""
+    stored = UploadedCaptions(storage) if storage else None
+    earlier = stored.place.videos if stored else ()
+    place = Place(_NOWHERE, {*earlier, *videos}, stored.place.options if stored else _PLAIN_OPTIONS)
+    usual = {usual_name(name): name for name in files}
+    chosen = CaptionFolder(place, usual, lambda name: files[usual[name]])
+    chosen.delete(left_out, others=())
+    new = set(videos).difference(earlier)
+    if stored:
+        folder, outcome = stored.merged(place, [chosen], new)
+    else:
+        folder = CaptionFolder(place)
+        outcome = merge(folder, [chosen], new)
+    readers = {usual.get(name, name): its for name, its in outcome.readers.items()}
+    problems = {usual.get(name, name): why for name, why in outcome.problems.items()}
+    return Matches(folder.captions({*videos}.union(*readers.values())), readers, problems)
 
 
 class UploadedCaptions:
@@ -67,10 +99,7 @@ class UploadedCaptions:
 
     def refused(self) -> set[str]:
         """Return the videos whose captions are held back."""
-        try:
-            return set(json.loads(self._storage.read(_REFUSED)))
-        except FileNotFoundError:
-            return set()
+        return set(_read_json(self._storage, _REFUSED))
 
     def hold_back(self, videos: Collection[str]) -> None:
         """Take no more captions for these videos."""
@@ -83,245 +112,105 @@ class UploadedCaptions:
             self._storage.write(_REFUSED, json.dumps(sorted(refused.difference(videos))).encode())
 
     def refuse(self, videos: Collection[str]) -> None:
-        """Hold back the captions of these namesakes, and undo those that have arrived ahead of them."""
+        """Hold back the captions of these namesakes, and discard those that have arrived ahead of them.
+
+        Where the job's own video has come with this upload, the first caption is taken for its own.
+        """
         self.hold_back(videos)
-        earlier = {video for video in videos if not self._is_new(video)}
-        sidecars, of_earlier = _sidecars_of(videos), _sidecars_of(earlier)
-        for name in self._below(_BEFORE) if videos else ():
-            if name.endswith(".jsonl"):
-                self._restore_rows(name, videos, earlier)
-            elif name in sidecars and (before := self._before(name)):
-                self._storage.write(f"{FOLDER}/{name}", before)
-            elif name in of_earlier:
-                self._storage.remove(f"{FOLDER}/{name}")
+        without_own = self._arrived().intersection(videos) if videos else set()
+        for name in self._batches() if videos else ():
+            batch = self._folder(name, self.place)
+            described = batch.captions(without_own).keys()
+            batch.delete(set(videos) - without_own, others=())
+            batch.save(self._storage, name)
+            without_own -= described
 
     def note_video(self, video: str) -> None:
         """Record that a video has come with this upload."""
-        self._storage.write(f"{_ARRIVED}/{video}", b"")
+        self._storage.write(f"{STATE}/{_ARRIVED}/{video}", b"")
         self.release([video])
-        replaced = self._storage.names(posixpath.dirname(f"{_BEFORE}/{video}"))
-        for name in names_beside(video):
-            if posixpath.basename(name) in replaced:
-                self._keep_for_earlier_videos(name)
 
     def unwanted_sidecars(self, names: Collection[str], refused: Iterable[str], removed: Iterable[str]) -> set[str]:
         """Return those of these files that describe a refused video, or a removed one and no other."""
-        of_removed = _sidecars_of(removed).intersection(names)
+        usual = {usual_name(name): name for name in names}
+        of_removed = set(sidecar_readers(usual, removed))
         if of_removed:
-            of_removed -= _sidecars_of(self._videos)
-        return _sidecars_of(refused).intersection(names) | of_removed
+            of_removed -= sidecar_readers(usual, self.place.videos).keys()
+        return {usual[name] for name in of_removed.union(sidecar_readers(usual, refused))}
 
-    def add(self, name: str, data: bytes, removed: Collection[str]) -> None:
-        """Store a sidecar, or add a table's rows but for those of refused and `removed` videos.
+    def collect(self, name: str, data: bytes, removed: Collection[str]) -> None:
+        """Keep a file until the merge, without the rows of refused and `removed` videos.
 
         Raises:
-            ValueError: it cannot be read as a table, and would replace one.
+            ValueError: it is a table that cannot be read.
         """
-        stem = table_stem(name)
-        if stem is None or name in _sidecars_of(self._videos):
-            self._add_sidecar(name, data)
-        elif posixpath.basename(name) in (*VIDEO_LINES, *CAPTION_LINES):
-            self._add_lines(stem, name, data, removed)
-        else:
-            self._add_table(stem, name, data, removed)
+        name, batches = usual_name(name), self._batches()
+        if is_table_only(name):
+            read_table(CaptionFolder(self.place), name, {name: data})
+        if not batches or is_table_only(name) or self._storage.exists(f"{batches[-1]}/{name}"):
+            number = int(posixpath.basename(batches[-1])) + 1 if batches else 1
+            batches.append(f"{STATE}/{number}")
+        self._storage.write(f"{batches[-1]}/{name}", data)
+        refused = self.refused()
+        if (refused or removed) and may_be_table(name):
+            batch = self._folder(batches[-1], self.place)
+            batch.delete_rows(refused, others=())
+            batch.delete_rows(removed, others=set(self.place.videos).difference(removed))
+            batch.save(self._storage, batches[-1])
+
+    def merged(
+        self, place: Place, more: Iterable[CaptionFolder] = (), new_videos: Iterable[str] = ()
+    ) -> tuple[CaptionFolder, Outcome]:
+        """Return `uploads/` as it will be with the collected captions, and with `more` after them."""
+        folder = self._folder(FOLDER, place)
+        batches = [self._folder(name, place) for name in self._batches()]
+        return folder, merge(folder, [*batches, *more], self._arrived().union(new_videos))
 
     def own(self, videos: Collection[str]) -> OwnCaptions:
-        """Find the captions of these videos, which may be gone already."""
-        others = self._videos.difference(videos)
-        found = OwnCaptions([], [], [], [])
-        in_tables = set[str]()
-        for stem in self._stems():
-            stored = self._stored(stem)
-            in_tables.update(stored.files)
-            described = self._editor.readers(stored.table, videos).keys()
-            if not described:
-                continue
-            shared = described & self._editor.readers(stored.table, others).keys()
-            if described - shared:
-                found.tables.extend(stored.files)
-            if shared:
-                found.shared.extend(stored.files)
-        sidecars, of_others = _sidecars_of(videos), _sidecars_of(others)
-        for name in sorted(self._names - in_tables):
-            if name in sidecars:
-                (found.shared if name in of_others else found.sidecars).append(name)
-            elif table_stem(name) and name not in of_others and self._may_name(name, videos):
-                found.unreadable.append(name)
-        return found
+        """Find the captions of these videos in `uploads/`. The videos may be gone already."""
+        return self._folder(FOLDER, self.place).own(videos, set(self.place.videos).difference(videos))
 
     def delete(self, videos: Collection[str]) -> None:
-        """Delete the sidecars and the rows that only these videos read."""
-        own = self.own(videos)
-        self._storage.remove_tree(_BEFORE)
-        for stem in sorted(set(filter(None, map(table_stem, own.tables)))):
-            stored = self._stored(stem)
-            self._save(stem, self._without(stored.table, videos), stored.table.separator, stored.files)
-        self._storage.remove_all([f"{FOLDER}/{name}" for name in own.sidecars])
-        for folder in {posixpath.dirname(f"{FOLDER}/{name}") for name in (*videos, *own.sidecars, *own.tables)}:
-            self._storage.remove_leftovers(folder)
-
-    def _add_sidecar(self, name: str, data: bytes) -> None:
-        before = self._read(f"{FOLDER}/{name}")
-        if before != data:
-            self._storage.write(f"{_BEFORE}/{name}", before or b"")
-            self._keep_for_earlier_videos(name)
-            self._storage.write(f"{FOLDER}/{name}", data)
-
-    def _keep_for_earlier_videos(self, sidecar: str) -> None:
-        """Keep a replaced `a.txt` as `a.mp4.txt`, if the new one has come with `a.mov`."""
-        before = self._before(sidecar)
-        if not before:
-            return
-        folder = posixpath.dirname(sidecar)
-        beside = (posixpath.join(folder, name) for name in self._storage.names(f"{FOLDER}/{folder}".rstrip("/")))
-        readers = [video for video in filter(has_films_name, beside) if sidecar in names_beside(video)]
-        earlier = [video for video in readers if not self._is_new(video)]
-        for video in earlier if earlier != readers else ():
-            own = video + sidecar.removeprefix(posixpath.splitext(video)[0])
-            if own in names_beside(video) and not self._storage.exists(f"{FOLDER}/{own}"):
-                self._storage.write(f"{FOLDER}/{own}", before)
-
-    def _add_table(self, stem: str, name: str, data: bytes, removed: Collection[str]) -> None:
-        stored = self._stored(stem)
-        try:
-            new = self._editor.parse(name, {name: data})
-            if not new.rows:
-                raise ValueError("it has no row that names a video")
-        except ValueError:
-            if stored.files:
-                raise
-            self._storage.write(f"{FOLDER}/{name}", data)  # the job says what is wrong with it
-            return
-        rows = self._added_up(stem, stored, new, removed)
-        if rows == new.rows:
-            self._replace(name, data, stored.files)
-        else:
-            self._save(stem, rows, stored.table.separator or new.separator, stored.files)
-
-    def _add_lines(self, stem: str, name: str, data: bytes, removed: Collection[str]) -> None:
-        """Turn `videos.txt` and its captions into a table once both are there, so that the next two can follow."""
-        stored = self._stored(stem)
-        if any(each.endswith(".txt") for each in stored.files):  # as an earlier release has left them
-            self._save(stem, stored.table.rows, stored.table.separator, stored.files)
-            stored = self._stored(stem)
-        self._storage.write(f"{FOLDER}/{name}", data)
-        self._names.add(name)
-        for file in self._files_of(stem):
-            if file.endswith(".txt") and (lines := self._parse_stored(file)):
-                rows = self._added_up(stem, stored, lines.table, removed)
-                self._save(stem, rows, stored.table.separator, [*stored.files, *lines.files])
-                return
-
-    def _added_up(self, stem: str, stored: _Stored, new: Table, removed: Collection[str]) -> RowsByKey:
-        held_back = self._editor.readers(new, self.refused())
-        wanted = {key: rows for key, rows in self._without(new, removed).items() if key not in held_back}
-        rows = self._editor.added_up(stored.table, new._replace(rows=wanted), self._videos)
-        if rows != stored.table.rows:
-            self._storage.write(f"{_BEFORE}/{stem}.jsonl", as_lines(stored.table.rows))
-        return rows
-
-    def _restore_rows(self, name: str, videos: Collection[str], earlier: set[str]) -> None:
-        stem = name.removesuffix(".jsonl")
-        before, stored = self._editor.parse(name, {name: self._before(name) or b""}), self._stored(stem)
-        rows = dict(stored.table.rows)
-        for key, its_videos in self._editor.readers(stored.table, videos).items():
-            if key in before.rows:
-                rows[key] = before.rows[key]
-            elif its_videos <= earlier:
-                del rows[key]
-        if rows != stored.table.rows:
-            self._save(stem, rows, stored.table.separator, stored.files)
-
-    def _without(self, table: Table, videos: Collection[str]) -> RowsByKey:
-        """Return the rows but for those that only these videos read."""
-        own = self._editor.readers(table, videos).keys()
-        own_alone = own - self._editor.readers(table, self._videos.difference(videos)).keys()
-        return {key: rows for key, rows in table.rows.items() if key not in own_alone}
-
-    def _save(self, stem: str, rows: RowsByKey, separator: str, files: Collection[str]) -> None:
-        name, data = self._editor.file_of(stem, rows, separator) if rows else (None, b"")
-        self._replace(name, data, files)
-
-    def _replace(self, name: str | None, data: bytes, files: Collection[str]) -> None:
-        """Write a file, if there is a `name`, and only then delete those whose place it takes."""
-        if name is not None:
-            self._storage.write(f"{FOLDER}/{name}", data)
-            self._names.add(name)
-        outdated = [each for each in files if each != name]
-        self._storage.remove_all([f"{FOLDER}/{each}" for each in outdated])
-        self._names.difference_update(outdated)
-
-    def _stored(self, stem: str) -> _Stored:
-        """Read a table from all its files that can be read. As in a job, the first with a row for a video counts."""
-        parts = list(filter(None, map(self._parse_stored, self._files_of(stem))))
-        if len(parts) == 1:
-            return parts[0]
-        rows: RowsByKey = {}
-        for part in reversed(parts):
-            rows |= part.table.rows
-        return _Stored(self._editor.table_of(stem, rows), [file for part in parts for file in part.files])
-
-    def _parse_stored(self, name: str) -> _Stored | None:
-        folder, leaf = posixpath.split(name)
-        if leaf in CAPTION_LINES:
-            return None
-        files = [name]
-        if leaf in VIDEO_LINES:
-            beside = (posixpath.join(folder, each) for each in CAPTION_LINES)
-            files += [each for each in beside if each in self._names][:1]
-        with suppress(ValueError):
-            table = self._editor.parse(name, {each: self._storage.read(f"{FOLDER}/{each}") for each in files})
-            if table.rows:
-                return _Stored(table, files)
-        return None
-
-    def _may_name(self, table: str, videos: Collection[str]) -> bool:
-        data = self._storage.read(f"{FOLDER}/{table}")
-        stems = (posixpath.splitext(posixpath.basename(video))[0] for video in videos)
-        return b"\0" in data or any(stem.encode() in data for stem in stems)
-
-    def _stems(self) -> list[str]:
-        return sorted(set(filter(None, map(table_stem, self._names))))
-
-    def _files_of(self, stem: str) -> list[str]:
-        start = stem.removesuffix(STEM_OF_LINES)
-        return sorted(name for name in self._names if name.startswith(start) and table_stem(name) == stem)
-
-    def _is_new(self, video: str) -> bool:
-        return self._storage.exists(f"{_ARRIVED}/{video}")
-
-    def _before(self, name: str) -> bytes | None:
-        return self._read(f"{_BEFORE}/{name}")
-
-    def _read(self, path: str) -> bytes | None:
-        try:
-            return self._storage.read(path)
-        except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
-            return None
-
-    def _below(self, folder: str) -> list[str]:
-        self._storage.fs.invalidate_cache()
-        top = self._storage.path(folder)
-        paths = (path.removeprefix(f"{top}/") for path in self._storage.fs.find(top))
-        return [path for path in paths if not posixpath.basename(path).startswith(TEMPORARY_PREFIX)]
+        """Delete the sidecars and the rows that only these videos read, also those that wait for the merge."""
+        others = set(self.place.videos).difference(videos)
+        waiting = [f"{STATE}/{name}" for name in self._storage.folders(STATE) if name != _ARRIVED]
+        for name in (FOLDER, *waiting):
+            folder = self._folder(name, self.place)
+            own = folder.delete(videos, others)
+            if name != FOLDER:
+                folder.remove(own.unreadable)
+            folder.save(self._storage, name)
+            for parent in {posixpath.dirname(f"{name}/{each}") for each in (*videos, *own.sidecars, *own.tables)}:
+                self._storage.remove_leftovers(parent)
+        self._storage.remove(_PROBLEMS)
 
     @cached_property
-    def _names(self) -> set[str]:
-        return set(self._below(FOLDER))
-
-    @cached_property
-    def _videos(self) -> set[str]:
-        return set(filter(has_films_name, self._names))
-
-    @cached_property
-    def _editor(self) -> TableEditor:
-        """Read tables with the job's settings, or with the defaults, as a takedown must not depend on job.yaml."""
+    def place(self) -> Place:
+        """It has the job's settings, or else the defaults, as a takedown must not depend on job.yaml."""
         try:
             options = Input.model_validate(read_yaml(self._storage.read("job.yaml"))["input"])
         except (OSError, ValueError, KeyError, TypeError):
-            options = Input(uris=[FOLDER])
-        return TableEditor(self._storage.url(FOLDER), self._names, options)
+            options = _PLAIN_OPTIONS
+        return Place(self._storage.url(FOLDER), set(filter(has_films_name, self._below(FOLDER))), options)
+
+    def _folder(self, name: str, place: Place) -> CaptionFolder:
+        files = (each for each in self._below(name) if not has_films_name(each))
+        return CaptionFolder(place, files, lambda file: self._storage.read(f"{name}/{file}"))
+
+    def _batches(self) -> list[str]:
+        numbers = sorted(int(name) for name in self._storage.folders(STATE) if name.isdecimal())
+        return [f"{STATE}/{number}" for number in numbers]
+
+    def _arrived(self) -> set[str]:
+        return set(self._below(f"{STATE}/{_ARRIVED}"))
+
+    def _below(self, folder: str) -> list[str]:
+        paths = (path.removeprefix(f"{folder}/") for path in self._storage.files_below(folder))
+        return [path for path in paths if not posixpath.basename(path).startswith(TEMPORARY_PREFIX)]
 
 
-def _sidecars_of(videos: Iterable[str]) -> set[str]:
-    return {name for video in videos for name in possible_sidecars(video)}
+def _read_json(storage: Storage, name: str) -> Any:
+    try:
+        return json.loads(storage.read(name))
+    except FileNotFoundError:
+        return ()

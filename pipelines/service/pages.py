@@ -13,6 +13,8 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from curation.url_secrets import public
 from pipelines.dashboard.common.proxy import is_at_this_machine
+from pipelines.inputs.upload_captions import MOST_BYTES
+from pipelines.inputs.uploads import CAPTION_SUFFIXES
 from pipelines.service.auth.gate import LOCAL, Failures, principal_of
 from pipelines.service.auth.login import html_page, login_routes, render
 from pipelines.service.auth.ownership import check_may_change
@@ -46,6 +48,7 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
             "titles": SECTION_TITLES,
             "folders": offered,
             "upload_limit": jobs.upload_limit,
+            "caption_files": {"suffixes": CAPTION_SUFFIXES, "mostBytes": MOST_BYTES},
             "is_at_this_machine": is_at_this_machine(request),
         }
         return html_page(request, "jobs", who=who, may_submit=may_submit, login=who is not LOCAL, **form)

@@ -33,7 +33,7 @@ _BODY_LIMITS = {
     "/api/samples": Limit(BODY_BYTES, "send a smaller image"),
     "/api": Limit(BODY_BYTES, "name a list of inputs instead of them all"),
 }
-_UPLOAD = re.compile(r"/api/jobs/[^/]+/uploads")
+_UPLOAD = re.compile(r"PUT /api/jobs/[^/]+/(uploads|photos)|POST /api/uploads/match")
 _CLOSE = {"type": "websocket.close", "code": 1008, "reason": "not allowed"}
 _HEADERS = {
     "X-Content-Type-Options": "nosniff",
@@ -169,7 +169,7 @@ def cookie_path(scope: Scope) -> str:
 
 
 def _is_upload(scope: Scope) -> bool:
-    return scope["method"] == "PUT" and _UPLOAD.fullmatch(own_path(scope)) is not None
+    return _UPLOAD.fullmatch(f"{scope['method']} {own_path(scope)}") is not None
 
 
 def _cookie(headers: Headers) -> str | None:

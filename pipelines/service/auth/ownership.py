@@ -18,7 +18,7 @@ _OF_A_JOB = re.compile(r"/(?:api/jobs|d)/(?P<job>[^/]+)")
 _CHANGES_NO_JOB = re.compile(
     r"/login|/logout"
     r"|/api/jobs|/api/runs|/api/runs/check|/api/samples"  # something new; its route needs the role submit
-    r"|/api/runs/recipe"  # it only reads
+    r"|/api/runs/recipe|/api/uploads/match"  # they only read
     r"|/_nicegui_ws/.*"  # the pages' WebSocket, where a proxy makes it poll
     r"|/d/[^/]+/browse/image"  # an image to search with, kept in memory
 )

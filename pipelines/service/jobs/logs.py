@@ -49,7 +49,9 @@ def last_message(storage: Storage, record: Record) -> str | None:
     if record.kind == "job":
         printed, mark = printed.rpartition(_IN_PROGRESS_LINES)[2], "clipmill: "
     said = [line for line in printed.splitlines() if line.startswith(mark)]
-    return said[-1].removeprefix(mark) if said else None
+    if not said:
+        return None
+    return said[-1].removeprefix(mark).replace(f"see {storage.root}/sources", "the page Errors says why")
 
 
 def headline(record: Record) -> str:

@@ -24,6 +24,7 @@ from pipelines.errors import Refused
 from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.sources import is_there
 from pipelines.inputs.upload_captions import FOLDER as UPLOADS
+from pipelines.inputs.upload_captions import end_upload, is_unfinished, note_unfinished
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.output import open_output
 from pipelines.service.jobs.admission import Needs, check_inputs, check_models, check_scorers, job_name, least_needs_of
@@ -85,6 +86,8 @@ class Jobs(JobList):
         store = JobStore(root)
         super().__init__(store, Scheduler(store, ray, policy, limit, installed, scorers), ray)
         self.policy, self._scorers, self.upload_limit = policy, scorers, upload_limit
+        self.captions_lock = threading.Lock()
+        """Held while uploaded captions are collected or merged. Take it before the store's lock."""
         self._wake, self._over = threading.Event(), threading.Event()
 
     def check_takes_uploads(self, job: str) -> Record:
@@ -239,6 +242,8 @@ class Jobs(JobList):
             now_ = self.get(job)
             if now_.state in ENDED:
                 raise JobError(409, f"{job} has ended already ({now_.state})")
+            if now_.state == "uploading":
+                note_unfinished(self.storage(job))
             says_who = by and now_.record.kind == "run"  # scripts compare a job's status with "cancelled"
             record = now_.record.but(wanted="stop", message=f"stopped by {by}" if says_who else None)
             if not record.launched:
@@ -259,7 +264,8 @@ class Jobs(JobList):
             despite: the ids of the runs that read a model which the changes replace.
 
         Raises:
-            JobError: 409 a job that has not ended or whose model is read, and for the changes as `submit`.
+            JobError: 409 a job that has not ended, whose upload is unfinished or whose model is read,
+                and for the changes as `submit`.
         """
         record = self._check_ended(job, "resume")
         if record.kind == "run":
@@ -269,6 +275,8 @@ class Jobs(JobList):
         changed, needs = self._with_resources(job, changes, scoring) if changes else (None, Needs(record.cpus))
         with self._store.lock:
             record = self._check_ended(job, "resume").but(retry_failed=retry_failed)
+            if retry_failed or record.changes is None:  # scoring reads no input
+                self._check_upload_is_whole(job)
             if retry_failed:  # it curates again, even if it added scores last
                 record = record.but(changes=None, decision=None)
             if changed is not None:
@@ -348,7 +356,7 @@ class Jobs(JobList):
         """
         if not uris and not uploads:
             raise JobError(422, "uris: name at least 1 input, or upload videos")
-        with self._store.lock:
+        with self.captions_lock, self._store.lock:
             record = self.get(job).record
             if record.wanted == "upload":
                 record = record.but(wanted="run", submitted=now())
@@ -358,15 +366,21 @@ class Jobs(JobList):
             spec = self.spec(job)
             if uris:
                 check_inputs(spec.with_input(uris=list(uris)), self.policy)
-            if uploads:
-                if not any(map(has_films_name, self.storage(job).fs.find(self.storage(job).path(UPLOADS)))):
+            storage = self.storage(job)
+            if uploads and any(map(has_films_name, storage.files_below(UPLOADS))):
+                uris = [*uris, storage.url(UPLOADS)]
+            elif uploads:  # a job with other inputs may give up an upload that was broken off
+                has_others = spec.input.uris != [storage.url(UPLOADS)]
+                if not (has_others and record.action == "add" and is_unfinished(storage)):
                     raise JobError(409, f"nothing has been uploaded to {job} yet that is a video")
-                uris = [*uris, self.storage(job).url(UPLOADS)]
             every = distinct([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
             try:
                 open_output(spec.with_input(uris=list(every.values())), add=True)
+                end_upload(storage)
             except Refused as error:
                 raise JobError(409, str(error)) from None
+            except OSError as error:
+                raise JobError(507, f"{job}: cannot write there ({error.strerror or error})") from None
             self._store.write(record)
             self._wake.set()
             return self.get(job)
@@ -375,6 +389,7 @@ class Jobs(JobList):
         """Put an ended job into the queue again, to make clips of its shots from this length on. Raises JobError."""
         with self._store.lock:
             record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
+            self._check_upload_is_whole(job)
             spec = self.spec(job)
             try:
                 open_output(spec.model_copy(update={"clips": spec.clips.model_copy(update={"min": min_s})}), add=True)
@@ -383,6 +398,11 @@ class Jobs(JobList):
             self._store.write(record.queued_again("resume"))
             self._wake.set()
             return self.get(job)
+
+    def _check_upload_is_whole(self, job: str) -> None:
+        if is_unfinished(self.storage(job)):
+            way_out = "send the rest with Add videos, or queue what has arrived with Add"
+            raise JobError(409, f"the upload to {job} is unfinished; {way_out}")
 
     def _check_ended(self, job: str, what: str) -> Record:
         found = self.get(job)

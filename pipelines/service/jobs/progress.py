@@ -5,10 +5,12 @@ from pydantic import BaseModel, Field
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.scores.trims import recorded_yield_s
+from pipelines.inputs.upload_captions import is_unfinished, last_problems
 from pipelines.report.usage import Usage
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.record import ENDED, State
 from pipelines.service.jobs.store import JobError
+from pipelines.service.jobs.tally import MOST_EXAMPLES
 from pipelines.service.training.run_progress import Training, training_of
 from pipelines.service.uploads.photos import photo_names
 
@@ -36,6 +38,7 @@ class ProgressOut(BaseModel):
     kept_s: float = Field(description="In clips.")
     lost_s: dict[str, float] = Field(description="By reason.")
     errors: dict[str, dict[str, int]] = Field(description="By stage, then by reason, numbers of videos or clips.")
+    failed_examples: dict[str, list[str]] = Field(default={}, description="By reason, the names of a few videos.")
     cpu_s: dict[str, float] = Field(description="CPU time by stage.")
     video_hours_per_hour: float | None = Field(description="Of this attempt.")
     clips_per_minute: float | None = Field(description="Of this attempt.")
@@ -46,6 +49,10 @@ class ProgressOut(BaseModel):
     kept: Kept | None = Field(default=None, description="Null until the job has ended with a saved decision.")
     training: Training | None = Field(default=None, description="Of a run that has begun. Its other counts are 0.")
     photos: int = Field(default=0, description="Those that were uploaded. They are not curated.")
+    has_unfinished_upload: bool = Field(default=False, description="It cannot resume until /inputs is called.")
+    caption_problems: dict[str, str] = Field(
+        default={}, description="By file of its last upload, why captions are unused."
+    )
 
 
 def progress_of(jobs: Jobs, job: str) -> ProgressOut:
@@ -74,6 +81,9 @@ def progress_of(jobs: Jobs, job: str) -> ProgressOut:
         kept_s=round(tally.kept_s, 3),
         lost_s={name.removeprefix("lost_").removesuffix("_s"): round(lost, 3) for name, lost in tally.lost_s.items()},
         errors={"sources": dict(tally.reasons)} | {score: {"unscored": n} for score, n in tally.score_errors.items()},
+        failed_examples={
+            why: [name for each, name in tally.examples if each == why][:MOST_EXAMPLES] for why in tally.reasons
+        },
         cpu_s={stage: round(spent, 3) for stage, spent in tally.cpu_s.items()},
         video_hours_per_hour=rate,
         clips_per_minute=clips_rate,
@@ -81,13 +91,16 @@ def progress_of(jobs: Jobs, job: str) -> ProgressOut:
         left_s=live.left_s if live else None,
         usage=live.usage if live else None,
         bottleneck=live.usage.advice() if live and live.usage else None,
-        kept=_kept(jobs, job) if state in ENDED and found.record.kind == "job" else None,
+        kept=kept_of(jobs, job) if state in ENDED and found.record.kind == "job" else None,
         training=training_of(found.output, is_running=state == "running") if is_run else None,
         photos=0 if is_run else len(photo_names(jobs.storage(job))),
+        has_unfinished_upload=not is_run and is_unfinished(jobs.storage(job)),
+        caption_problems={} if is_run else last_problems(jobs.storage(job)),
     )
 
 
-def _kept(jobs: Jobs, job: str) -> Kept | None:
+def kept_of(jobs: Jobs, job: str) -> Kept | None:
+    """Return what the job's saved decision keeps now. It reads two small files."""
     try:
         name = jobs.spec(job).decision.name
         saved = read_decision(Dataset(jobs.storage(job).root), name)

@@ -20,7 +20,7 @@ from pipelines.service.jobs.exports import Export, Exports
 from pipelines.service.jobs.holders import Holder
 from pipelines.service.jobs.job_list import Job
 from pipelines.service.jobs.manager import Jobs
-from pipelines.service.jobs.progress import ProgressOut, progress_of
+from pipelines.service.jobs.progress import Kept, ProgressOut, kept_of, progress_of
 from pipelines.service.jobs.record import ENDED, JOB_ID, Action, Kind, State
 from pipelines.service.jobs.store import JobError
 from pipelines.spec import Spec
@@ -328,6 +328,10 @@ def api(jobs: Jobs) -> APIRouter:
     def progress(job: JobId) -> ProgressOut:
         """How far a job is, how fast, what failed, and how long it will take."""
         return progress_of(jobs, job)
+
+    @router.get("/jobs/{job}/kept", include_in_schema=False, dependencies=[needs("read")])
+    def kept(job: JobId) -> Kept | None:
+        return kept_of(jobs, job)
 
     @router.get(
         "/jobs/{job}/logs",

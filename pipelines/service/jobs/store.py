@@ -18,7 +18,6 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.migrations.run import read_migrated
 from pipelines.inputs.sources import absolute
 from pipelines.inputs.upload_captions import FOLDER as UPLOADS
-from pipelines.inputs.upload_captions import end_upload
 from pipelines.service.jobs.record import (
     RUN_FILE,
     BadRecord,
@@ -111,8 +110,6 @@ class JobStore:
 
     def write(self, record: Record) -> None:
         write_record(self.storage(record.id), record)
-        if record.kind == "job" and record.wanted == "run" and not record.launched:
-            end_upload(self.storage(record.id))
         self.records[record.id] = record
 
     def delete(self, job: str) -> None:

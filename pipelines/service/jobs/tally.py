@@ -14,9 +14,12 @@ import pyarrow.parquet as pq
 
 from curation.dataset.schema import scores_of
 from curation.errors import NOT_APPLICABLE
+from curation.fetch.member import file_name
 from curation.storage.arrow_memory import arrow_file
 from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
 from pipelines.catalog.scores.score_table import COSTS, LOSSES
+
+MOST_EXAMPLES = 3
 
 
 @dataclass
@@ -26,6 +29,7 @@ class Tally:
     Attributes:
         sources: by status: ok, failed, duplicate.
         reasons: failed sources by reason.
+        examples: the reasons and the file names of a few of them.
         score_errors: clips that could not be scored, by score.
         cpu_s: processor seconds by stage.
         lost_s: seconds of video lost, by the column of `sources` that counts them.
@@ -33,6 +37,7 @@ class Tally:
 
     sources: Counter[str] = field(default_factory=Counter)
     reasons: Counter[str] = field(default_factory=Counter)
+    examples: tuple[tuple[str, str], ...] = ()
     score_errors: Counter[str] = field(default_factory=Counter)
     clips: int = 0
     video_s: float = 0.0
@@ -80,12 +85,21 @@ def _sources(dataset: Dataset, name: str) -> Tally:
     return Tally(
         sources=_counts(table["status"]),
         reasons=_counts(failed["reason"]),
+        examples=_examples(failed),
         clips=int(_sum(table["clips"])),
         video_s=_sum(table["duration_s"]),
         kept_s=_sum(table["kept_s"]),
         cpu_s=Counter({stage: _sum(table[column]) for column, stage in COSTS.items() if column in table.column_names}),
         lost_s=Counter({column: _sum(table[column]) for column in LOSSES}),
     )
+
+
+def _examples(failed: pa.Table) -> tuple[tuple[str, str], ...]:
+    found = []
+    for reason in pc.unique(failed["reason"]).drop_null().to_pylist():
+        uris = failed.filter(pc.field("reason") == reason)["source_uri"][:MOST_EXAMPLES].to_pylist()
+        found += [(reason, file_name(uri)) for uri in uris]
+    return tuple(found)
 
 
 def _clips(dataset: Dataset, name: str) -> Tally:

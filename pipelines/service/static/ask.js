@@ -6,7 +6,7 @@ export const ROOT = new URL("..", import.meta.url).pathname.slice(0, -1);
 const RETRY_MS = 2000;
 
 async function request(method, path, body) {
-  const sent = {method, headers: body ? {"Content-Type": "application/json"} : {}, body: body && JSON.stringify(body)};
+  const sent = !body || body instanceof Blob ? {method, body} : {method, headers: {"Content-Type": "application/json"}, body: JSON.stringify(body)};
   const answer = await fetch(ROOT + path, sent).catch(() => { throw Object.assign(new Error("there is no connection to the service"), {isAway: true}); });
   if (answer.ok) return answer;
   if (answer.status === 401) location.assign(`${ROOT}/login?next=${encodeURIComponent(location.pathname + location.search)}`);

@@ -7,7 +7,8 @@ const list = document.getElementById("jobs"), form = document.getElementById("su
 const trouble = document.getElementById("trouble"), said = document.getElementById("said");
 const search = document.getElementById("search"), sort = document.getElementById("sort"), pause = document.getElementById("pause");
 const shown = new Map();
-const POLL_MS = 2000, NODES_UNFOLDED = 4, TOO_LARGE = 413;
+const POLL_MS = 2000, NODES_UNFOLDED = 4, TOO_LARGE = 413, ENDED_PER_POLL = 5, PROBLEMS_SHOWN = 5;
+let isRayDown = false;
 const ENDED = ["succeeded", "failed", "cancelled"], ACTIVE = ["running", "starting", "stopping"];
 const STATES = [...ACTIVE, "uploading", "queued", "failed", "cancelled", "succeeded"];
 const ACTIONS = {curate: "submitted", add: "videos added", score: "scores added", resume: "resumed", train: "submitted"};
@@ -94,9 +95,9 @@ document.addEventListener("change", event => {
 });
 
 // A form's drop zone, unless uploads are off. With files in it, or with `isOptional`, the form needs no other videos.
-function pickerOf(parent, uris, isOptional = false) {
+function pickerOf(parent, uris, job, isOptional = false) {
   const node = parent.querySelector(".picker");
-  const picker = node && new Picker(node, () => { uris.required = !isOptional && !picker.files.size; });
+  const picker = node && new Picker(node, job, () => { uris.required = !isOptional && !picker.files.size; });
   uris.required = !isOptional;
   return picker;
 }
@@ -105,9 +106,8 @@ const chosen = form && pickerOf(form, form.elements["input.uris"]);
 
 // The upload runs in the job's own row, where it can also be repeated.
 function uploadTo(job) {
-  const parts = draw(job, null);
+  const {adding, picker} = openAdding(draw(job, null), error => withdraw(job.id, picker, error));
   arrange();
-  const {adding, picker} = openAdding(parts, error => withdraw(job.id, picker, error));
   picker.takeFrom(chosen);
   adding.requestSubmit();
 }
@@ -125,11 +125,15 @@ async function withdraw(id, picker, error) {
 
 form?.addEventListener("submit", async event => {
   event.preventDefault();
+  const button = form.querySelector("button.main");
+  if (button.disabled) return;
+  button.disabled = true;
   mark({});
   said.className = "said";
   said.textContent = "Checking …";
   try {
     const hasFiles = chosen?.files.size > 0;
+    if (hasFiles) await chosen.checkUsable();
     const job = await ask("POST", hasFiles ? "/api/jobs?upload=true" : "/api/jobs", spec());
     said.textContent = hasFiles ? "" : `${job.id} is in the queue.`;
     document.getElementById("new").open = false;
@@ -140,35 +144,45 @@ form?.addEventListener("submit", async event => {
     said.textContent = error.message;
     mark(error.faults ?? {});
   }
+  button.disabled = false;
 });
 
 function openAdding(parts, whenTooLarge) {
   const adding = document.getElementById("adding").content.firstElementChild.cloneNode(true);
-  const {id} = parts.job, isWaiting = parts.job.state === "uploading";
+  const {id} = parts.job, isWaiting = parts.job.state === "uploading" || Boolean(parts.progress?.has_unfinished_upload);
   const fields = adding.querySelector("fieldset"), fault = adding.querySelector(".said");
   adding.classList.add("whole");
   parts.node.append(adding);
-  const picker = pickerOf(adding, adding.elements.uris, isWaiting);
+  const picker = pickerOf(adding, adding.elements.uris, id, isWaiting);
   adding.addEventListener("submit", async event => {
     event.preventDefault();
+    if (fields.disabled) return;
     const uris = lines(adding.elements.uris.value), hasFiles = picker?.files.size > 0;
     [fields.disabled, parts.add.disabled, fault.textContent, parts.uploaded.textContent] = [true, true, "", ""];
     const stateBefore = parts.job.state, isCancelled = () => parts.job.state === "cancelled" && stateBefore !== "cancelled";
     try {
+      if (hasFiles) await picker.checkUsable();
       if (hasFiles) parts.uploaded.textContent = await picker.send(id, isCancelled);
-      const hasVideos = hasFiles && !picker.hasOnlyPhotos; // photos are not curated
+      const hasVideos = hasFiles && (await picker.listing()).is_curated; // photos are not
       if (hasVideos || uris.length || !hasFiles) await ask("POST", `/api/jobs/${id}/inputs`, {uris, uploads: hasVideos || (isWaiting && !uris.length)});
       adding.remove();
-      parts.progress = null; // so that an ended job's photos are counted again
-      refresh();
     } catch (error) {
       fault.textContent = error.message;
       if (error.status === TOO_LARGE && whenTooLarge) await whenTooLarge(error).catch(() => {}); // the row then stays
     }
     whenTooLarge = null; // on a second attempt, the job may have files
     fields.disabled = parts.add.disabled = false;
+    parts.isOutdated = true;
+    refresh();
   });
   return {adding, picker};
+}
+
+// What is resumed is the upload: with the files that are still chosen, or else once they are dropped again.
+function resumeUpload(parts) {
+  const adding = parts.node.querySelector(".adding") ?? openAdding(parts).adding;
+  if (adding.querySelector(".clear")?.hidden === false) adding.requestSubmit();
+  else adding.querySelector("button, textarea").focus();
 }
 
 function entry(id, isRun) {
@@ -177,6 +191,7 @@ function entry(id, isRun) {
     result: make("p", "", "result"), counts: make("p", "", "soft"), links: make("p", "", "soft links"), acts: make("div", undefined, "actions"),
     bar: make("progress", undefined, "whole"), status: make("p", "", "status whole"), errors: make("p", "", "soft whole"),
     history: make("details", undefined, "history whole"), log: make("pre", "", "log whole"), uploaded: make("p", "", "soft whole"),
+    problems: make("div", undefined, "whole"),
   };
   const head = make("div"), outcome = make("div");
   head.append(parts.name, parts.state, parts.sent);
@@ -184,10 +199,11 @@ function entry(id, isRun) {
   parts.history.append(make("summary", "History"), make("div"));
   parts.log.hidden = true;
   parts.node.dataset.job = id;
-  parts.node.append(head, outcome, parts.acts, parts.bar, parts.status, parts.errors, parts.uploaded, parts.history, parts.log);
+  parts.node.append(head, outcome, parts.acts, parts.bar, parts.status, parts.errors, parts.uploaded, parts.problems, parts.history, parts.log);
   const button = (name, text, what) => {
     parts[name] = make("button", text);
-    parts[name].addEventListener("click", async () => {
+    parts[name].addEventListener("click", async event => {
+      if (event.detail > 1 && name !== "show") return; // the first click of a double click has done it
       parts[name].disabled = true;
       try { await what(); } catch (error) { alert(error.message); }
       parts[name].disabled = false;
@@ -206,7 +222,7 @@ function entry(id, isRun) {
     else openAdding(parts).adding.querySelector("button, textarea").focus();
   });
   button("cancel", isRun ? "Stop" : "Cancel", () => ask("POST", `/api/jobs/${id}/cancel`));
-  button("resume", "Resume", () => ask("POST", `/api/jobs/${id}/resume`));
+  button("resume", "Resume", () => hasUploadLeft(parts) ? resumeUpload(parts) : ask("POST", `/api/jobs/${id}/resume`));
   button("retry", "Retry failed videos", () => ask("POST", `/api/jobs/${id}/resume?retry_failed=true`));
   button("remove", "Delete", async () => {
     const holders = await ask("GET", `/api/jobs/${id}/holders`);
@@ -219,7 +235,9 @@ function entry(id, isRun) {
 }
 
 const stateWord = (state, isRun) => isRun && state === "cancelled" ? "stopped" : state;
-const shownState = job => job.only_scoring_failed ? "succeeded" : stateWord(job.state, job.kind === "run");
+const isOutOfReach = job => isRayDown && ACTIVE.includes(job.state);
+const shownState = job => isOutOfReach(job) ? "unknown" : job.only_scoring_failed ? "succeeded" : stateWord(job.state, job.kind === "run");
+const hasUploadLeft = ({job, progress}) => Boolean(progress?.has_unfinished_upload) && !job.only_scoring_failed;
 
 function turnWords(turn, isRun) {
   const took = tookSeconds(turn), state = stateWord(turn.ended ?? turn.state, isRun);
@@ -235,6 +253,8 @@ function resultWords(progress) {
 
 function statusWords(job, progress) {
   if (job.state === "uploading" && progress?.photos) return "Train on its photos, or add videos.";
+  if (isOutOfReach(job)) return `It was ${job.state} when Ray last answered.`;
+  if (ENDED.includes(job.state) && progress?.has_unfinished_upload) return "Its upload is unfinished. Drop the same files on Add videos, or press Add there without files to curate those that have arrived.";
   const facts = [job.waits_for && `It ${job.waits_for}.`, progress?.stage];
   if (progress?.video_hours_per_hour) facts.push(`${progress.video_hours_per_hour.toFixed(1)} video-hours per hour`);
   if (progress?.stage === "curating" && progress.left_s !== null) facts.push(`about ${clock(progress.left_s)} left`);
@@ -243,11 +263,21 @@ function statusWords(job, progress) {
   return [...facts, job.message].filter(Boolean).join(" · ");
 }
 
-function errorWords(progress) {
-  const {sources, ...scores} = progress.errors;
-  const videos = Object.entries(sources ?? {}).map(([reason, n]) => `${counted(n, "video")} failed: ${reason.replaceAll("_", " ")}`);
+function errorWords({errors, failed_examples}) {
+  const {sources: {input_changed, ...sources} = {}, ...scores} = errors;
+  const named = (n, names = []) => names.length ? ` (${names.join(", ")}${n > names.length ? ", …" : ""})` : "";
+  const videos = Object.entries(sources).map(([reason, n]) => `${counted(n, "video")} failed: ${reason.replaceAll("_", " ")}${named(n, failed_examples[reason])}`);
+  const changed = input_changed ? [`${counted(input_changed, "changed video")} to be curated again`] : [];
   const clips = Object.entries(scores).map(([score, {unscored}]) => `${score} failed on ${counted(unscored, "clip")}`);
-  return [...videos, ...clips].join(" · ");
+  return [...videos, ...changed, ...clips].join(" · ");
+}
+
+function drawErrors(parts, job, progress) {
+  const words = errorWords(progress), problems = Object.entries(progress.caption_problems).map(([name, why]) => `${name}: ${why}.`);
+  if (parts.errors.dataset.words !== words) parts.errors.replaceChildren(...words ? [`${words} · `, link("Errors", `/d/${job.id}/errors`)] : []);
+  parts.errors.dataset.words = words;
+  const more = problems.length > PROBLEMS_SHOWN ? [`${counted(problems.length - PROBLEMS_SHOWN, "more file")} of the last upload had unused captions.`] : [];
+  parts.problems.replaceChildren(...[...problems.slice(0, PROBLEMS_SHOWN), ...more].map(text => make("p", text, "said bad")));
 }
 
 function drawTraining(parts, job, training) {
@@ -286,7 +316,7 @@ function draw(job, progress) {
     const videos = progress.sources ? `${count(progress.sources_done)} of ${counted(progress.sources, "video")}` : counted(progress.sources_done, "video");
     parts.result.textContent = [resultWords(progress), progress.photos && counted(progress.photos, "photo")].filter(Boolean).join(", and ");
     parts.counts.textContent = progress.sources || progress.sources_done ? `${videos} done${progress.video_s ? `, ${clock(progress.video_s)} long` : ""}` : "";
-    parts.errors.textContent = errorWords(progress);
+    drawErrors(parts, job, progress);
     parts.bar.max = progress.sources || 1;
     parts.bar.value = progress.sources ? progress.sources_done : 0;
   }
@@ -306,7 +336,8 @@ function draw(job, progress) {
 // Rows are put in again only when their order changes, since that takes the focus from a field in one.
 function arrange() {
   const words = search.value.toLowerCase().split(/\s+/), none = document.getElementById("none");
-  const found = [...shown.values()].filter(({job}) => words.every(word => `${job.id} ${job.owner} ${job.state} ${shownState(job)} ${job.kind === "run" ? "training" : "job"}`.toLowerCase().includes(word)));
+  const matches = job => words.every(word => `${job.id} ${job.owner} ${job.state} ${shownState(job)} ${job.kind === "run" ? "training" : "job"}`.toLowerCase().includes(word));
+  const found = [...shown.values()].filter(({job, node}) => matches(job) || node.querySelector(".adding")); // an upload needs its form on the page
   const nodes = found.sort(ORDERS.newest).sort(ORDERS[sort.value]).map(parts => parts.node);
   if (nodes.length !== list.children.length || nodes.some((node, k) => node !== list.children[k])) list.replaceChildren(...nodes);
   none.hidden = nodes.length > 0;
@@ -324,7 +355,10 @@ async function refresh() {
     const jobs = await ask("GET", "/api/jobs");
     for (const job of jobs) {
       const known = shown.get(job.id), hasEndedBefore = job.finished && known?.progress && known.job.finished === job.finished;
-      if (!hasEndedBefore) draw(job, await ask("GET", `/api/jobs/${job.id}/progress`).catch(() => null));
+      if (!hasEndedBefore || known.isOutdated) {
+        if (known) known.isOutdated = false;
+        draw(job, await ask("GET", `/api/jobs/${job.id}/progress`).catch(() => null));
+      }
       drawLinks(job, jobs);
       const parts = shown.get(job.id);
       if (!parts.log.hidden) {
@@ -339,6 +373,16 @@ async function refresh() {
   } catch (error) {
     trouble.textContent = `The service does not answer: ${error.message}`;
     trouble.hidden = false;
+  }
+}
+
+// People edit a dataset after its job has ended. Counting its clips is expensive, so its saved decision tells when to.
+async function noticeEdits() {
+  const ended = [...shown.values()].filter(({job, progress, node}) => job.kind === "job" && ENDED.includes(job.state) && progress && node.isConnected);
+  for (const parts of ended.sort((a, b) => (a.lookedAt ?? 0) - (b.lookedAt ?? 0)).slice(0, ENDED_PER_POLL)) {
+    parts.lookedAt = Date.now();
+    const kept = await ask("GET", `/api/jobs/${parts.job.id}/kept`).catch(() => parts.progress?.kept);
+    parts.isOutdated ||= JSON.stringify(kept) !== JSON.stringify(parts.progress?.kept);
   }
 }
 
@@ -371,6 +415,7 @@ function nodeRow(node) {
 async function refreshCluster() {
   const cluster = await ask("GET", "/api/cluster").catch(() => null); // the list of jobs says that the service is away
   if (!cluster) return;
+  isRayDown = Boolean(cluster.message);
   const {nodes} = cluster, each = document.getElementById("nodes");
   Object.assign(document.getElementById("ray-down"), {hidden: !cluster.message, textContent: cluster.message ?? ""});
   // The server's loopback address would lead a visitor to their own computer.
@@ -396,3 +441,4 @@ sort.addEventListener("change", arrange);
 pause?.addEventListener("click", () => ask("POST", `/api/queue/${pause.value}`).then(refresh, error => alert(error.message)));
 repeat(refresh);
 repeat(refreshCluster);
+repeat(noticeEdits);

@@ -1,6 +1,6 @@
 // Choosing files or a folder, and sending those that a job does not have yet.
 import {ask, ROOT} from "./ask.js";
-import {CAPTIONS, isPhoto, listChosen, sidecarsOf, stemOf, withoutPhotos} from "./chosen.js";
+import {askListing, listChosen, problemsOf} from "./chosen.js";
 import {bytes, counted} from "./words.js";
 
 const CHECKED_AT_ONCE = 1000, NAMES_SHOWN = 5, UNFIT = 422;
@@ -13,6 +13,7 @@ const CRC_TABLE = Int32Array.from({length: 256}, (_, byte) => {
 let sending = 0;
 
 const isHidden = name => name.split("/").some(part => part.startsWith("."));
+const stemOf = name => name.replace(/\.[^./]*$/, "");
 const sizeOf = files => files.reduce((sum, file) => sum + file.size, 0);
 const isSameFile = (one, other) => one.size === other.size && one.lastModified === other.lastModified;
 
@@ -62,19 +63,20 @@ function leftOutWords(leftOut) {
   });
 }
 
-// The drop zone of a form. `changed` is called when files are chosen or cleared.
+// The drop zone of a form. `changed` is called when files are chosen or cleared. A new job's form has no `job`.
 export class Picker {
   files = new Map(); // by their names in the job
   #twins = new Map();
+  #listing = null; // the promise of the server's answer about these files
 
-  constructor(node, changed) {
-    Object.assign(this, {node, changed, status: node.querySelector("output"), bar: node.querySelector("progress")});
+  constructor(node, job, changed) {
+    Object.assign(this, {node, job, changed, status: node.querySelector("output"), bar: node.querySelector("progress")});
     for (const input of node.querySelectorAll("input")) {
       input.previousElementSibling.onclick = () => input.click();
       input.onchange = () => {
         for (const file of input.files) this.#add(file.webkitRelativePath || file.name, file);
         input.value = "";
-        this.#draw();
+        this.#list();
       };
     }
     node.querySelector(".clear").onclick = () => this.clear();
@@ -93,7 +95,7 @@ export class Picker {
       if (each instanceof File) this.#add(each.name, each);
       else for await (const [name, file] of filesBelow(each)) this.#add(name, file);
     }
-    this.#draw();
+    this.#list();
   }
 
   #add(name, file) {
@@ -105,32 +107,55 @@ export class Picker {
   #draw() {
     const files = [...this.files.values()];
     this.status.textContent = files.length ? [`${counted(files.length, "file")}, ${bytes(sizeOf(files))}.`, ...leftOutWords(this.#twins)].join(" ") : "";
-    listChosen(this.node.querySelector("table"), this.files);
     this.node.querySelector(".clear").hidden = !files.length;
     this.changed();
   }
 
+  #list() {
+    const table = this.node.querySelector("table"), fault = this.node.querySelector(".fault");
+    const asked = this.#listing = this.files.size ? askListing(this.files, this.job, JSON.parse(this.node.dataset.captions)) : null;
+    const show = (listing, error) => {
+      if (asked !== this.#listing) return;
+      listChosen(table, this.files, listing);
+      fault.textContent = error ? `The captions cannot be matched: ${error.message}` : "";
+      if (error) this.#listing = null;
+    };
+    show(null);
+    asked?.then(show, error => show(null, error));
+    this.#draw();
+  }
+
+  // Returns what the server makes of the chosen files, and asks again if it has not answered.
+  listing() {
+    if (!this.#listing) this.#list();
+    return this.#listing;
+  }
+
+  // Throws if a job could do nothing with these files.
+  async checkUsable() {
+    const listing = await this.listing();
+    if (listing.is_curated || Object.keys(listing.photos).length) return;
+    const reasons = problemsOf(listing).slice(0, 1).map(([name, [, why]]) => `${name}: ${why}.`);
+    throw new Error(["None of the files can be used.", ...reasons].join(" "));
+  }
+
   clear() {
     [this.files, this.#twins] = [new Map(), new Map()];
-    this.#draw();
+    this.#list();
   }
 
   takeFrom(other) {
     [this.files, this.#twins] = [other.files, other.#twins];
     other.clear();
-    this.#draw();
-  }
-
-  get hasOnlyPhotos() {
-    return this.files.size > 0 && withoutPhotos(this.files).every(name => CAPTIONS.test(name)) && [...this.files.keys()].some(isPhoto);
+    this.#list();
   }
 
   // Returns what happened, in words. Throws if a file has not arrived; the next call then sends only those.
   async send(job, isCancelled) {
     sending++;
     try {
-      const {missing, arrived, leftOut} = await this.#check(job, isCancelled);
-      const refused = await this.#sendAll(job, missing, isCancelled), sent = missing.length - refused.length;
+      const listing = await this.listing(), {missing, arrived, leftOut} = await this.#check(job, listing, isCancelled);
+      const refused = await this.#sendAll(job, missing, listing.photos, isCancelled), sent = missing.length - refused.length;
       leftOut.push(...refused);
       const before = arrived.length ? [`${counted(arrived.length, "video")} had arrived before.`] : [];
       const words = [`Uploaded ${counted(sent, "file")}.`, ...before, ...leftOutWords(leftOut)].join(" ");
@@ -144,8 +169,8 @@ export class Picker {
   }
 
   // Videos go first, so that the job knows which of them it refuses before their captions come.
-  async #check(job, isCancelled) {
-    const names = withoutPhotos(this.files), photos = [...this.files.keys()].filter(isPhoto);
+  async #check(job, listing, isCancelled) {
+    const names = listing.uploads, photos = Object.keys(listing.photos);
     const found = {missing: [], arrived: [], leftOut: [...this.#twins]}, photo_bytes = sizeOf(photos.map(name => this.files.get(name)));
     const check = async (some, checksums = {}) => {
       const sizes = Object.fromEntries(some.map(name => [name, this.files.get(name).size]));
@@ -159,22 +184,20 @@ export class Picker {
         await check([name], {[name]: await crc32(this.files.get(name))});
       }
     };
-    for (const kind of [names.filter(name => !CAPTIONS.test(name)), names.filter(name => CAPTIONS.test(name))]) {
-      for (let first = 0; first < kind.length; first += CHECKED_AT_ONCE) await check(kind.slice(first, first + CHECKED_AT_ONCE));
-    }
+    for (let first = 0; first < names.length; first += CHECKED_AT_ONCE) await check(names.slice(first, first + CHECKED_AT_ONCE));
     if (!names.length) await check([]);
     found.missing.push(...photos);
     return found;
   }
 
-  async #sendPhoto(job, name, showSent, isCancelled) {
-    const path = `/api/jobs/${job}/photos`, [caption] = sidecarsOf(name, this.files);
+  async #sendPhoto(job, name, caption, showSent, isCancelled) {
+    const path = `/api/jobs/${job}/photos`;
     const stored = await put(path, name, this.files.get(name), showSent, isCancelled);
     if (stored && caption) await put(path, `${stemOf(stored.name)}.txt`, this.files.get(caption), () => {}, isCancelled);
   }
 
-  // Returns the photos that cannot be read, with the reasons. Sending them again would not help.
-  async #sendAll(job, names, isCancelled) {
+  // Returns the photos and tables that cannot be read, with the reasons. Sending them again would not help.
+  async #sendAll(job, names, photos, isCancelled) {
     const total = sizeOf(names.map(name => this.files.get(name))), failed = [], refused = [];
     let before = 0;
     Object.assign(this.bar, {hidden: false, max: total || 1});
@@ -185,10 +208,10 @@ export class Picker {
       };
       showSent(0);
       try {
-        if (isPhoto(name)) await this.#sendPhoto(job, name, showSent, isCancelled);
+        if (Object.hasOwn(photos, name)) await this.#sendPhoto(job, name, photos[name], showSent, isCancelled);
         else await put(`/api/jobs/${job}/uploads`, name, this.files.get(name), showSent, isCancelled);
       } catch (error) {
-        if (isPhoto(name) && error.status === UNFIT) refused.push([name, error.message.replace(`${name}: `, "")]);
+        if (error.status === UNFIT) refused.push([name, error.message.replace(`${name}: `, "")]);
         else failed.push(`${name}: ${error.message}`);
       }
       if (isCancelled()) throw new Error(CANCELLED);

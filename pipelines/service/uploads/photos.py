@@ -20,7 +20,8 @@ FOLDER = "photos"
 TYPES = {".jpg": "jpeg", ".jpeg": "jpeg", ".jfif": "jpeg", ".png": "png", ".webp": "webp", ".avif": "avif"}
 TYPES |= {".bmp": "bmp", ".tif": "tiff", ".tiff": "tiff"}
 """By suffix. In capitals, they are the names of Pillow's formats."""
-_CAPTION = ".txt"
+UNREADABLE = (".heic", ".heif")
+CAPTION = ".txt"
 _MOST_CAPTION_BYTES = 1 << 20  # the trainer reads no larger one
 _HASH_DIGITS = 10
 _FORMATS = sorted({each.upper() for each in TYPES.values()})
@@ -40,11 +41,11 @@ def photo_names(storage: Storage) -> list[str]:
 
 def check_fit(name: str, size: int) -> None:
     """Raise JobError(422) unless a file of this name and size can be a photo, or the caption of one."""
-    if suffix_of(name) in (".heic", ".heif"):
+    if suffix_of(name) in UNREADABLE:
         raise JobError(422, f"{name}: HEIC cannot be read; export it as a JPEG")
-    if suffix_of(name) not in (*TYPES, _CAPTION):
-        raise JobError(422, f"{name}: it is neither a photo nor a {_CAPTION} file")
-    if suffix_of(name) == _CAPTION and size > _MOST_CAPTION_BYTES:
+    if suffix_of(name) not in (*TYPES, CAPTION):
+        raise JobError(422, f"{name}: it is neither a photo nor a {CAPTION} file")
+    if suffix_of(name) == CAPTION and size > _MOST_CAPTION_BYTES:
         raise JobError(422, f"{name}: a caption may have at most {_MOST_CAPTION_BYTES >> 20} MiB")
 
 
@@ -59,7 +60,7 @@ def check_unread(jobs: Jobs, job: str) -> None:
 def store(storage: Storage, name: str, staged: Path) -> str:
     """Store a photo, or the caption that is named as a stored one, and return its name. Raises JobError, OSError."""
     stem, suffix = posixpath.splitext(posixpath.basename(name))[0], suffix_of(name)
-    if suffix == _CAPTION:
+    if suffix == CAPTION:
         if not any(storage.exists(f"{FOLDER}/{stem}{each}") for each in TYPES):
             raise JobError(409, f"{name}: there is no photo of that name; take it from the answer to its upload")
         storage.write(f"{FOLDER}/{stem}{suffix}", staged.read_bytes())
@@ -81,7 +82,7 @@ def delete(storage: Storage, name: str) -> None:
     """Delete a photo with its caption. Raises JobError(404), OSError."""
     if name not in photo_names(storage):
         raise JobError(404, f"there is no photo called {name}")
-    storage.remove_all([f"{FOLDER}/{name}", f"{FOLDER}/{posixpath.splitext(name)[0]}{_CAPTION}"])
+    storage.remove_all([f"{FOLDER}/{name}", f"{FOLDER}/{posixpath.splitext(name)[0]}{CAPTION}"])
 
 
 def without_metadata(photo: bytes, most_px: int | None = None) -> tuple[bytes, str]:

@@ -22,7 +22,7 @@ from pipelines.catalog.words import formatting
 from pipelines.errors import Refused
 from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.removed import read_removed
-from pipelines.inputs.upload_captions import FOLDER, MOST_BYTES, UploadedCaptions
+from pipelines.inputs.upload_captions import FOLDER, MOST_BYTES, STATE, UploadedCaptions
 from pipelines.inputs.uploads import CAPTION_SUFFIXES, upload_name
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.record import Record
@@ -58,7 +58,7 @@ class Uploads:
 
     def __init__(self, jobs: Jobs) -> None:
         self._jobs = jobs
-        self._lock, self._captions_lock = threading.Lock(), threading.Lock()
+        self._lock = threading.Lock()
         self._arriving: Counter[str] = Counter()
         self._at_most: dict[str, int] = {}  # bytes by owner, so that the folders are not listed for every file
 
@@ -76,11 +76,12 @@ class Uploads:
         """
         record = self._jobs.check_takes_uploads(job)
         storage, checksums = self._jobs.storage(job), checksums or {}
-        stored, removed, needed = stored_sizes(storage), _removed_names(storage), Needed()
-        for name, size in sizes.items():
-            if why := _why_taken(name, size, stored.get(name), removed) or _why_unfit(name, size):
-                needed.left_out[name] = why
-            elif name not in stored or not has_films_name(name):  # an edited caption can have the size that it had
+        stored, removed = stored_sizes(storage), _removed_names(storage)
+        needed = Needed(left_out=why_left_out(storage, sizes))
+        for name in sizes:
+            if name in needed.left_out:
+                continue
+            if name not in stored or not has_films_name(name):  # an edited caption can have the size that it had
                 needed.missing.append(name)
             elif name not in checksums:
                 needed.missing.append(name)
@@ -101,11 +102,11 @@ class Uploads:
         return needed
 
     async def receive(self, job: str, name: str, size: int, chunks: AsyncIterable[bytes]) -> None:
-        """Store one file. A sidecar replaces an earlier one, a table's rows join the others, and a video stays.
+        """Store one file. Captions wait until the job is queued, and a video is never replaced.
 
         Raises:
-            JobError: 422 a name or kind that is not taken, 409 a busy job or a name that is taken, 413 over the limit,
-                400 fewer or more bytes than `size`, 507 no room on the disk.
+            JobError: 422 a name, kind or table that is not taken, 409 a busy job or a name that is taken,
+                413 over the limit, 400 fewer or more bytes than `size`, 507 no room on the disk.
         """
         if await asyncio.to_thread(self._is_sent_again, job, name, size):
             await self._compare(job, name, size, chunks)
@@ -171,7 +172,7 @@ class Uploads:
 
     @contextmanager
     def _changing_captions(self, job: str) -> Iterator[UploadedCaptions]:
-        with self._captions_lock, _writing(job, "a file of captions"):
+        with self._jobs.captions_lock, _writing(job, "a file of captions"):
             self._jobs.check_takes_uploads(job)
             yield UploadedCaptions(self._jobs.storage(job))
 
@@ -191,8 +192,8 @@ class Uploads:
         limit = self._jobs.upload_limit
         if owner not in self._at_most or self._at_most[owner] + size > limit:
             own = [self._jobs.storage(job.record.id) for job in self._jobs.list() if job.record.owner == owner]
-            stored = sum(sum(stored_sizes(storage).values()) for storage in own)
-            stored += sum(sum(stored_sizes(storage, photos.FOLDER).values()) for storage in own)
+            folders = (FOLDER, STATE, photos.FOLDER)
+            stored = sum(sum(stored_sizes(storage, folder).values()) for storage in own for folder in folders)
             self._at_most[owner] = stored + self._arriving[owner]
         if self._at_most[owner] + size > limit:
             left = formatting.size(max(0, limit - self._at_most[owner]))
@@ -234,10 +235,9 @@ class Uploads:
             if captions.unwanted_sidecars([name], captions.refused(), removed):
                 raise JobError(409, f"{name}: {_HELD_BACK}")
             try:
-                captions.add(name, data, removed)
+                captions.collect(name, data, removed)
             except ValueError as error:
-                reason = str(error).removeprefix(f"{self._jobs.storage(job).url(FOLDER)}/")
-                raise JobError(422, f"{name} cannot be added to the table of that name: {reason}") from None
+                raise JobError(422, f"{name}: {error}") from None
 
 
 @contextmanager
@@ -294,6 +294,16 @@ def _removed_names(storage: Storage) -> set[str]:
     except Refused as error:
         raise JobError(409, str(error)) from None
     return {name for each in removed if (name := upload_name(storage, each.source_uri))}
+
+
+def why_left_out(storage: Storage | None, sizes: Mapping[str, int]) -> dict[str, str]:
+    """Return why this job, or any, refuses some of these files, as far as their names and sizes tell."""
+    stored, removed = (stored_sizes(storage), _removed_names(storage)) if storage else ({}, set())
+    reasons = {
+        name: _why_taken(name, size, stored.get(name), removed) or _why_unfit(name, size)
+        for name, size in sizes.items()
+    }
+    return {name: why for name, why in reasons.items() if why}
 
 
 def _why_unfit_name(name: str) -> str:

@@ -1,5 +1,6 @@
 """The HTTP interface for uploads: ask which files a job lacks, then send each as the body of one request."""
 
+import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Annotated
@@ -11,7 +12,7 @@ from starlette.requests import ClientDisconnect
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.routes import JobId, fault_responses, needs
 from pipelines.service.jobs.store import JobError
-from pipelines.service.uploads import photos
+from pipelines.service.uploads import chosen, photos
 from pipelines.service.uploads.receiver import Needed, Uploads
 
 _BODY = {
@@ -42,15 +43,28 @@ class PhotoOut(BaseModel):
 
 def upload_api(jobs: Jobs) -> APIRouter:
     """The routes for the uploads of these jobs."""
-    router = APIRouter(prefix="/api/jobs/{job}", tags=["jobs"], dependencies=[needs("submit")])
+    router = APIRouter(prefix="/api", tags=["jobs"], dependencies=[needs("submit")])
     uploads = Uploads(jobs)
 
-    @router.post("/uploads/check", responses=fault_responses(404, 409))
+    @router.post("/uploads/match", include_in_schema=False)
+    async def match_captions(request: Request, job: str | None = None) -> chosen.Listing:
+        """For the page: what a job, or a new one, would make of chosen files. Nothing is stored."""
+        if job is not None:
+            jobs.check_has_dataset(job)
+        with _body_size(request, "the list of files") as size:
+            if size > chosen.MOST_BODY_BYTES:
+                raise JobError(413, f"its captions exceed {chosen.MOST_BODY_BYTES >> 20} MiB; send them in parts")
+            body = await request.body()
+        return await asyncio.to_thread(chosen.listing, None if job is None else jobs.storage(job), body)
+
+    @router.post("/jobs/{job}/uploads/check", responses=fault_responses(404, 409))
     def check_uploads(job: JobId, wanted: FilesIn) -> Needed:
         """Say which files are still to be sent, and whether they fit the limit."""
         return uploads.check(job, wanted.sizes, wanted.checksums, wanted.photo_bytes)
 
-    @router.put("/uploads", status_code=204, responses=fault_responses(404, 409, 411, 507), openapi_extra=_BODY)
+    @router.put(
+        "/jobs/{job}/uploads", status_code=204, responses=fault_responses(404, 409, 411, 507), openapi_extra=_BODY
+    )
     async def upload(
         request: Request, job: JobId, name: Annotated[str, Query(description="Its path below the job's uploads/.")]
     ) -> None:
@@ -58,26 +72,26 @@ def upload_api(jobs: Jobs) -> APIRouter:
         with _body_size(request, name) as size:
             await uploads.receive(job, name, size, request.stream())
 
-    @router.put("/photos", responses=fault_responses(404, 409, 411, 507), openapi_extra=_BODY)
+    @router.put("/jobs/{job}/photos", responses=fault_responses(404, 409, 411, 507), openapi_extra=_BODY)
     async def upload_photo(request: Request, job: JobId, name: str) -> PhotoOut:
         """Send a photo to train on. Then send its caption under the name in the answer, with the suffix .txt."""
         with _body_size(request, name) as size:
             return PhotoOut(name=await uploads.receive_photo(job, name, size, request.stream()))
 
-    @router.get("/photos", responses=fault_responses(404, 409))
+    @router.get("/jobs/{job}/photos", responses=fault_responses(404, 409))
     def list_photos(job: JobId) -> list[PhotoOut]:
         """The photos that were uploaded to a job."""
         jobs.check_has_dataset(job)
         return [PhotoOut(name=name) for name in photos.photo_names(jobs.storage(job))]
 
-    @router.delete("/photos", status_code=204, responses=fault_responses(404, 409))
+    @router.delete("/jobs/{job}/photos", status_code=204, responses=fault_responses(404, 409))
     def delete_photo(job: JobId, name: str) -> None:
         """Delete a photo and its caption."""
         jobs.check_has_dataset(job)
         photos.check_unread(jobs, job)
         photos.delete(jobs.storage(job), name)
 
-    @router.get("/photo", include_in_schema=False)
+    @router.get("/jobs/{job}/photo", include_in_schema=False)
     def photo(job: JobId, name: str, most_px: Annotated[int | None, Query(ge=1, le=1 << 16)] = None) -> Response:
         jobs.check_has_dataset(job)
         if name not in photos.photo_names(jobs.storage(job)):

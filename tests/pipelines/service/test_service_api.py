@@ -184,6 +184,10 @@ def test_no_route_reads_a_body_beyond_its_limit(service: Service) -> None:
         async with httpx.AsyncClient(transport=httpx.ASGITransport(service.http.app), base_url=LOCAL) as client:
             if method == "PUT":  # an upload is read only once its length is known to fit
                 refused(await client.put("/api/jobs/a/uploads?name=a.mp4", content=body()), 411, "Content-Length")
+            elif path == "/api/uploads/match":
+                refused(await client.post(path, content=body()), 411, "Content-Length")
+                too_long = {"Content-Length": str(1 << 30)}
+                refused(await client.post(path, content=body(), headers=too_long), 413, "send them in parts")
             else:
                 refused(await client.request(method, path, content=body()), 413, "larger than")
         return len(sent)

@@ -8,7 +8,14 @@ from typing import Any
 import pytest
 
 FOR_EVERYBODY = {"POST /login", "POST /logout", "POST /d/{name}/browse/image"}
-NEW_JOB = {"POST /api/jobs", "POST /api/runs", "POST /api/runs/check", "POST /api/runs/recipe", "POST /api/samples"}
+NEW_JOB = {
+    "POST /api/uploads/match",
+    "POST /api/jobs",
+    "POST /api/runs",
+    "POST /api/runs/check",
+    "POST /api/runs/recipe",
+    "POST /api/samples",
+}
 FOR_ADMINS = {"POST /api/queue/pause", "POST /api/queue/resume", "PUT /new"}
 
 

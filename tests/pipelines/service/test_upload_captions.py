@@ -12,11 +12,13 @@ import pyarrow.parquet as pq
 import pytest
 
 from curation.fetch.input_policy import InputPolicy
+from curation.storage.storage import Storage
 from pipelines.inputs._metadata import Metadata, with_sidecars
 from pipelines.inputs._tree import Stored
 from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.found import Found, Reading
 from pipelines.inputs.removed import Removed, add_removed
+from pipelines.inputs.upload_captions import end_upload
 from pipelines.inputs.uploads import delete_uploads
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.uploads.receiver import Uploads
@@ -62,7 +64,8 @@ every_layout = pytest.mark.parametrize("layout", LAYOUTS.values(), ids=LAYOUTS)
 
 
 def described(folder: Path) -> dict[str, dict]:
-    """Return what a job would read about each uploaded video."""
+    """End the upload as queueing does, and return what a job would read about each video."""
+    end_upload(Storage(folder.parent))
     reading = Reading(Input(uris=[str(folder)]), lambda _: None)
     videos = [Found(str(path)) for path in sorted(folder.rglob("*")) if has_films_name(path.name)]
     found = with_sidecars(videos, reading, Metadata(reading, Stored(reading)), top=str(folder))
@@ -129,9 +132,9 @@ def test_the_spans_of_a_video_are_replaced_together(service):
 
 def test_a_table_that_cannot_be_read_replaces_no_other(service):
     folder = begin(service)
-    upload(service, videos("a.mp4") | {"metadata.csv": b"what,else\n1,2\n"} | {"dataset.json": b'{"lr": 1}'})
+    upload(service, videos("a.mp4") | {"dataset.json": b'{"lr": 1}'})
     upload(service, {"metadata.csv": as_csv({"a.mp4": "a cat"})})
-    refused(put(service, "metadata.csv", b"what,else\n1,2\n"), 422, "metadata.csv cannot be added")
+    refused(put(service, "metadata.csv", b"what,else\n1,2\n"), 422, "metadata.csv: no column names the videos")
     assert captions_in(folder) == {"a.mp4": "a cat"}
 
 
@@ -163,6 +166,84 @@ def test_the_captions_of_a_refused_video_change_nothing(service, layout, video_i
     run_job(service)
     upload(service, files_of({"bare.mp4": "a bear"}))
     assert captions_in(folder) == {"a.mp4": "a lion", "bare.mp4": "a bear", "new.mp4": "a newt"}
+
+
+def test_any_number_of_files_ahead_of_a_refused_video_leave_the_datasets_caption(service):
+    folder = begin(service)
+    upload(service, videos("a.mp4", "b.mp4") | {"metadata.csv": as_csv({"a.mp4": "a cat"}), "b.txt": b"a bird"})
+    run_job(service)
+    for text in ("wrong", "worse"):
+        upload(service, {"metadata.csv": as_csv({"a.mp4": text}), "b.txt": text.encode()})
+    upload(service, {"metadata.csv": as_csv({"c.mp4": "a cow"})} | videos("c.mp4"))
+    for name in ("a.mp4", "b.mp4"):
+        refused(put(service, name, b"another"), 409, "another video of that name")
+    upload(service, videos("a.mp4", "b.mp4"))
+    assert captions_in(folder) == {"a.mp4": "a cat", "b.mp4": "a bird", "c.mp4": "a cow"}
+
+
+def test_a_refused_video_leaves_the_caption_of_its_namesake_in_the_same_upload(service):
+    folder = begin(service)
+    upload(service, videos("a.mp4") | {"a.txt": b"a cat"})
+    upload(service, {"a.txt": b"wrong"})
+    refused(put(service, "a.mp4", b"another"), 409, "another video of that name")
+    assert captions_in(folder) == {"a.mp4": "a cat"}
+
+
+OTHER_NAMES = {
+    "captions.csv": lambda captions: {"captions.csv": as_csv(captions)},
+    "any name": lambda captions: {"metadata (1).csv": as_csv(captions)},
+    "any json": lambda captions: {"my words.json": json.dumps(captions).encode()},
+    "capitals": lambda captions: {f"{name[:-4]}.TXT": text.encode() for name, text in captions.items()},
+    "low rank": lambda captions: {f"{name[:-4]}.caption": text.encode() for name, text in captions.items()},
+}
+
+
+@pytest.mark.parametrize("first", ["csv", "lines", "sidecars", "any name"])
+def test_the_newest_caption_counts_whatever_its_file_and_the_page_foretells_it(service, first):
+    folder, layouts = begin(service), LAYOUTS | OTHER_NAMES
+    upload(service, videos("a.mp4", "b.mp4") | layouts[first]({"a.mp4": "a cat", "b.mp4": "a bird"}))
+    run_job(service)
+    for name, layout in layouts.items():
+        files = layout({"a.mp4": f"from {name}"})
+        sizes = {each: len(data) for each, data in files.items()}
+        body = json.dumps({"sizes": sizes, "attached": list(files)}).encode() + b"\n" + b"".join(files.values())
+        rows = service.http.post("/api/uploads/match?job=phone", content=body).json()["rows"]
+        assert list(rows.values()) == [["caption", f"for a.mp4: from {name}"]]
+        upload(service, files)
+        assert captions_in(folder) == {"a.mp4": f"from {name}", "b.mp4": "a bird"}
+
+
+@every_layout
+def test_a_takedown_deletes_captions_that_wait_for_the_merge(service, layout):
+    folder = begin(service)
+    upload(service, videos("a.mp4", "b.mp4") | layout({"a.mp4": "a cat", "b.mp4": "a secret"}))
+    delete_uploads(service.jobs.storage("phone"), [str(folder / "b.mp4")])
+    assert not [path for path in folder.parent.rglob("*") if path.is_file() and b"secret" in path.read_bytes()]
+    assert captions_in(folder) == {"a.mp4": "a cat"}
+
+
+def test_a_job_with_half_an_upload_is_not_resumed(service):
+    folder = begin(service)
+    service.jobs.cancel("phone")
+    refused(service.http.post("/api/jobs/phone/resume"), 409, "upload to phone is unfinished")
+    upload(service, videos("a.mp4"))
+    run_job(service)
+    upload(service, {"b.txt": b"a bird"} | videos("b.mp4"))
+    refused(service.http.post("/api/jobs/phone/resume?retry_failed=true"), 409, "upload to phone is unfinished")
+    run_job(service)
+    assert (folder / "b.txt").read_text() == "a bird"
+    assert service.http.post("/api/jobs/phone/resume").json()["state"] == "queued"
+
+
+def test_an_upload_without_a_video_does_not_block_a_job_with_other_inputs(service):
+    service.submit("phone")
+    service.jobs.cancel("phone")
+    upload(service, {"a.txt/b.txt": b"a bird"})
+    run_job(service)
+    upload(service, {"a.txt": b"a cat"})
+    run_job(service)
+    problems = service.http.get("/api/jobs/phone/progress").json()["caption_problems"]
+    assert problems == {"a.txt": "the dataset has a file or folder of that name; rename it"}
 
 
 def test_only_the_same_bytes_count_as_arrived_also_at_the_limit(service):
@@ -212,5 +293,6 @@ def test_tables_add_up_and_lose_rows_in_an_object_store_too():
         for name, data in (videos(video) | LAYOUTS["csv"]({video: caption})).items():
             for _ in range(2):
                 run_apart(uploads.receive("phone", f"trip/{name}", len(data), body(data)))
+    jobs.add("phone", [], uploads=True)
     delete_uploads(storage, [storage.url("uploads/trip/b.mp4")])
     assert storage.read("uploads/trip/metadata.csv") == b"file_name,caption\na.mp4,a cat\nc.mp4,a cow\n"

@@ -116,6 +116,7 @@ def test_only_missing_videos_are_asked_for_and_none_is_replaced(service: Service
     assert needed["left_out"].keys() == {"b.mp4", "d.zip", "e.mp4"}
     refused(put(service, "b.mp4", BLUE), 409, "another video of that name")
     refused(put(service, "b.mp4/c.mp4", BLUE), 409, "has a file or folder of that name")
+    service.jobs.add("phone", [], uploads=True)
     assert ((folder / "b.mp4").read_bytes(), (folder / "a.txt").read_text()) == (RED, "a dog")
     assert (folder / "a.mp4").stat().st_mode == (folder.parent / "job.yaml").stat().st_mode
 
