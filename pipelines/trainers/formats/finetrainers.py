@@ -3,6 +3,9 @@
 https://github.com/a-r-r-o-w/finetrainers/blob/main/docs/dataset/README.md. All clips are one data set there: it draws
 from several in turn, however many clips each has, so a rare bucket would be seen as often as a common one. The training
 file is not called that: Hugging Face's reader would take a file of the name `training` for the whole split.
+
+It assigns buckets by aspect ratio, and would enlarge 416x240 to 832x480. So where two sizes have the same ratio, it
+gets no bucket list and resizes nothing.
 """
 
 import json
