@@ -1,4 +1,8 @@
-"""The repair that keeps most of a clip: a rectangle, a range of frames, or both."""
+"""The repair that keeps most of a clip: a rectangle, a range of frames, or both.
+
+An overlay that looks the same at both ends of a clip counts for the whole clip. A zoom or a shake may only have moved
+it in between.
+"""
 
 import functools
 import itertools

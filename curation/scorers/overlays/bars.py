@@ -2,6 +2,8 @@
 
 Both show as a seam: an edge that is straight to the pixel, crosses the frame and stays in place. A dark scene has no
 seam, so darkness alone is never a bar. Frames are (N, H, W) full-range luma.
+
+Some clips are too dark or too still to show their bars. They take the bars of their video.
 """
 
 import itertools
