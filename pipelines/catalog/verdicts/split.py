@@ -4,6 +4,9 @@ A video's side follows from its content and the fraction alone, so no clip chang
 larger fraction only adds videos to validation. Joining the videos that share a near-duplicate would move them, and one
 intro would join a whole channel. So near-duplicates are kept on the training side, and dropped from validation.
 A clip is dropped only for a training clip that passes the filters, so the split loses no footage.
+
+If at least half of a video's clips match one training video, its other clips count as copies where both videos are cut
+at the same times.
 """
 
 from fractions import Fraction
