@@ -69,6 +69,7 @@ class _Merge:
         self._alone = CaptionFolder(folder.place)  # the upload without what was there
         self._lines: dict[str, bytes] = {}  # `videos.txt` or its captions, until the other comes
         self._paired: set[str] = set()
+        self._by_stem = {_stem(video): video for video in folder.place.videos}
 
     def add(self, batch: CaptionFolder) -> None:
         readers = sidecar_readers(batch.files, self._folder.place.videos)
@@ -130,7 +131,9 @@ class _Merge:
                 self._add_rows(name, table, None)
                 return
         self._folder.write(name, data)
-        self.outcome.problems[name] = "no video or photo has this name"
+        self.outcome.problems[name] = "no uploaded video or photo has this name"
+        if video := self._by_stem.get(_stem(name)):
+            self.outcome.problems[name] += f"; for {video}, send it in a folder of the same path"
 
     def _add_lines(self, name: str, data: bytes) -> None:
         self._lines[name] = data
@@ -163,6 +166,10 @@ class _Merge:
         elif unmatched := [key for key in table.rows if key not in readers]:
             rows = plural(len(unmatched), "row names", "rows name")
             self.outcome.problems[name] = f"{rows} no video: {_some(unmatched)}"
+
+
+def _stem(name: str) -> str:
+    return posixpath.splitext(posixpath.basename(name))[0]
 
 
 def _some(names: list[str]) -> str:

@@ -246,6 +246,14 @@ def test_an_upload_without_a_video_does_not_block_a_job_with_other_inputs(servic
     assert problems == {"a.txt": "the dataset has a file or folder of that name; rename it"}
 
 
+def test_a_sidecar_without_its_videos_folder_replaces_nothing_and_says_so(service):
+    folder = begin(service)
+    upload(service, videos("trip/a.mp4") | {"trip/a.txt": b"a cat", "a.txt": b"a dog"})
+    run_job(service)
+    assert "for trip/a.mp4, send" in service.http.get("/api/jobs/phone/progress").json()["caption_problems"]["a.txt"]
+    assert captions_in(folder) == {"trip/a.mp4": "a cat"}
+
+
 def test_only_the_same_bytes_count_as_arrived_also_at_the_limit(service):
     begin(service)
     service.jobs.upload_limit = 1000

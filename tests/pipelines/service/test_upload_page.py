@@ -103,7 +103,7 @@ def test_the_list_shows_the_captions_that_arrive_and_why_others_do_not(served, p
         "described.csv": f"no column called caption has a text; {header}",
         "headless.csv": f"no column called caption has a text; {header}",
         "named.csv": f"no column names the videos; {header}",
-        "stray.txt": "no video or photo has this name",
+        "stray.txt": "no uploaded video or photo has this name",
         "more.zip": "left out: it is neither a video nor a file of captions, and archives are not unpacked",
     }
     page.screenshot(path=SCREENSHOTS / "uploads/listed.png", full_page=True)
