@@ -5,11 +5,16 @@ export const ROOT = new URL("..", import.meta.url).pathname.slice(0, -1);
 
 const RETRY_MS = 2000;
 
+// Logging out ends the session before the next page is there. A request that fails meanwhile must not lead elsewhere.
+let isLeaving = false;
+addEventListener("submit", event => { isLeaving ||= event.target.action === `${location.origin}${ROOT}/logout`; });
+addEventListener("pageshow", () => { isLeaving = false; });
+
 async function request(method, path, body) {
   const sent = !body || body instanceof Blob ? {method, body} : {method, headers: {"Content-Type": "application/json"}, body: JSON.stringify(body)};
   const answer = await fetch(ROOT + path, sent).catch(() => { throw Object.assign(new Error("there is no connection to the service"), {isAway: true}); });
   if (answer.ok) return answer;
-  if (answer.status === 401) location.assign(`${ROOT}/login?next=${encodeURIComponent(location.pathname + location.search)}`);
+  if (answer.status === 401 && !isLeaving) location.assign(`${ROOT}/login?next=${encodeURIComponent(location.pathname + location.search)}`);
   const data = await answer.json().catch(() => ({detail: `the proxy answers ${answer.status}`, isAway: true}));
   throw Object.assign(new Error(data.detail), {faults: data.faults, status: answer.status, isAway: data.isAway});
 }

@@ -9,7 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 import yaml
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 from starlette.testclient import TestClient
 
 import clipmill
@@ -77,6 +77,19 @@ def test_every_page_of_the_service_stays_below_the_public_url(served: Proxied, b
         (cookie,) = page.context.cookies()
         assert (cookie["path"], cookie["secure"]) == ("/clipmill", True)
         page.get_by_role("button", name="Log out").click()
+        page.wait_for_url(f"{served.url}/login")
+        assert page.context.cookies() == []
+
+
+def test_a_request_that_fails_while_logging_out_does_not_stop_that(served: Proxied, browser: Browser) -> None:
+    with served.logged_in(browser, "/") as page:
+        expect(page.locator("[data-job='corpus']")).to_be_visible()
+        held: list[Route] = []
+        page.route("**/logout", lambda route: held.append(route))
+        page.get_by_role("button", name="Log out").click(no_wait_after=True)
+        with page.expect_response(lambda answer: answer.status == 401):
+            page.route("**/api/**", lambda route: route.fulfill(status=401, json={"detail": "a token is needed"}))
+        held[0].continue_()
         page.wait_for_url(f"{served.url}/login")
         assert page.context.cookies() == []
 
