@@ -8,9 +8,10 @@ import io
 import posixpath
 from pathlib import Path
 
-from PIL import Image, ImageOps
+from PIL import ImageOps
 
 from curation.fetch.signature import is_animated_webp
+from curation.images import ExtremeImage, open_image
 from curation.storage.storage import Storage
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.record import ENDED
@@ -66,8 +67,10 @@ def store(storage: Storage, name: str, staged: Path) -> str:
         storage.write(f"{FOLDER}/{stem}{suffix}", staged.read_bytes())
         return stem + suffix
     try:
-        Image.open(staged, formats=_FORMATS).close()  # reads only its header
-    except (OSError, ValueError, Image.DecompressionBombError):
+        open_image(staged, _FORMATS).close()
+    except ExtremeImage as error:
+        raise JobError(422, f"{name}: {error}") from None
+    except (OSError, ValueError):
         raise JobError(422, f"{name}: it is no image that can be read") from None
     with staged.open("rb") as file:
         if is_animated_webp(file.peek()):
@@ -91,7 +94,7 @@ def without_metadata(photo: bytes, most_px: int | None = None) -> tuple[bytes, s
     It is upright and encoded again, so EXIF, XMP, comments and embedded files are gone, with the place and the time.
     """
     try:
-        with Image.open(io.BytesIO(photo), formats=_FORMATS) as opened:
+        with open_image(io.BytesIO(photo), _FORMATS) as opened:
             is_jpeg = opened.format in ("JPEG", "MPO")
             if most_px:
                 opened.thumbnail((most_px, most_px))
@@ -103,6 +106,6 @@ def without_metadata(photo: bytes, most_px: int | None = None) -> tuple[bytes, s
         image.info = {}
         kind, encoded = "jpeg" if is_jpeg else "png", io.BytesIO()
         image.save(encoded, kind, quality=_JPEG_QUALITY, compress_level=1, **looks)
-    except (OSError, ValueError, SyntaxError, Image.DecompressionBombError):  # Pillow's errors of damaged files
+    except (OSError, ValueError, SyntaxError):  # Pillow's errors of damaged files
         raise JobError(422, "it is no image that can be read") from None
     return encoded.getvalue(), f"image/{kind}"

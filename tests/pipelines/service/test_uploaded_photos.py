@@ -31,6 +31,14 @@ def add_photo(service: Service, name: str, colour: str, job: str = "phone") -> s
     return stored
 
 
+@pytest.mark.filterwarnings("ignore::PIL.Image.DecompressionBombWarning")
+@pytest.mark.parametrize(("size", "fault"), [((13_000, 13_000), "too large"), ((2_000_000, 2), "too thin")])
+def test_a_photo_of_extreme_size_is_refused_by_name(service: Service, size: tuple[int, int], fault: str) -> None:
+    begin(service)
+    Image.new("1", size).save(file := io.BytesIO(), "PNG")
+    refused(put_photo(service, "a.png", file.getvalue()), 422, f"a.png: {fault}")
+
+
 def handed_out(service: Service, name: str, **query: int) -> Image.Image:
     answer = service.http.get("/api/jobs/phone/photo", params={"name": name, **query})
     assert b"private" not in answer.content
