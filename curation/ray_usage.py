@@ -14,9 +14,10 @@ from typing import Any
 
 # A program text, not a module: the dashboard process may not have this package on its path.
 _LAUNCHER = (
-    "import runpy, sys; from ray._common.usage import usage_lib as usage; "
+    "import os, runpy, sys, tempfile; from ray._common.usage import usage_lib as usage; "
     "usage.get_cloud_from_metadata_requests = lambda: 'unknown'; "
     "usage.usage_stats_enabled() or setattr(usage.UsageReportClient, 'report_usage_data', lambda *_: None); "
+    "tempfile.tempdir = os.environ.get('RAY_TMPDIR'); "  # TMPDIR may be too long for the socket of its fork server
     "del sys.argv[0]; runpy.run_path(sys.argv[0], run_name='__main__')"
 )
 

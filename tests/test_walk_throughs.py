@@ -45,7 +45,6 @@ class Reader:
             "CLIPMILL_TOKENS": str(folder / "tokens.json"),
             "RAY_API_SERVER_ADDRESS": f"http://127.0.0.1:{ray_dashboard}",
             "RAY_AUTH_TOKEN_PATH": str(folder / "ray-token"),
-            "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # Ray takes the loopback address
             "RAY_TMPDIR": stack.enter_context(tempfile.TemporaryDirectory()),  # short enough for Ray's sockets
         }
 

@@ -1,5 +1,6 @@
 """The Ray that a job or a training run uses: one started for it on this machine, or a cluster that is there already."""
 
+import errno
 import logging
 import os
 import secrets
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from curation.addresses import why_not_head
+from curation.environment import in_environment
 from curation.machine import cpu_count
 from curation.own_packages import OwnPackagesLast
 from curation.ray_usage import no_usage_requests
@@ -33,9 +35,18 @@ TIMED_OUT = "timed out during startup"
 """In Ray's error, when one of its own processes was too slow."""
 _BUSY = (
     "it timed out, as it does on a busy machine; run the command again when there is less load, or start Ray with "
-    "`ray start --head` and add `--address auto`"
+    "`clipmill cluster` and add `--address auto`"
 )
 _TEMPORARY_BYTES = 1 << 20  # Ray's logs and sockets take 200 kB of it at once
+# A socket's path has at most 107 bytes, and Ray adds ray/session_DATE_TIME_PID/sockets/NAME to its folder.
+_LONGEST_FOLDER_BYTES = 35
+_LOOPBACK = ("127.0.0.1", "localhost", "[::1]")
+_SOCKET_TOO_LONG = "AF_UNIX path length"
+BEYOND_LOOPBACK = "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"
+"""If it is 0, Ray takes loopback for its node's address, on Linux too, and all of its servers listen only there.
+
+Otherwise Ray replaces a loopback address by the machine's, also in `--node-ip-address` and in a cluster's address.
+"""
 
 
 def is_chosen(address: str | None) -> bool:
@@ -88,14 +99,15 @@ def cluster(address: str | None = None, cpus: int | None = None, attempts: int =
     try:
         with _quiet():
             if address:
-                knock(_resolved(address))
-                ray.init(address=address, job_config=_job_config(), logging_level=logging.ERROR, log_to_driver=False)
+                knock(resolved(address))
+                with reaching(address):
+                    ray.init(address, job_config=_job_config(), logging_level=logging.ERROR, log_to_driver=False)
             else:
                 # Ray names its default port even without a dashboard, and Ray Train would ask another cluster's there.
                 start(cpus or local_cpus(), attempts, include_dashboard=False, dashboard_port=0)
     except Exception as error:  # Ray raises plain Exception, too, where a process of its own did not come up
         where = f"Ray at {address} cannot be reached" if address else "Ray cannot be started"
-        why = _BUSY if TIMED_OUT in str(error) and not address else str(error).partition("\n")[0]
+        why = _BUSY if TIMED_OUT in str(error) and not address else explained(str(error).partition("\n")[0])
         raise ClusterError(f"{where}: {why}") from error
     if callable(on_sigterm) and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, on_sigterm)  # Ray has its own by now, which prints a stack
@@ -104,6 +116,46 @@ def cluster(address: str | None = None, cpus: int | None = None, attempts: int =
             yield ray.cluster_resources().get("CPU", 0.0)
     finally:
         end()
+
+
+@contextmanager
+def reaching(address: str) -> Iterator[None]:
+    """Let Ray's clients in the block find the head at HOST:PORT or `auto`, also if it listens only on loopback."""
+    on_loopback = _on_loopback() if is_on_loopback(address) else nullcontext()
+    with on_loopback, in_environment("RAY_TMPDIR", temporary_folder()):
+        yield
+
+
+@contextmanager
+def _on_loopback() -> Iterator[None]:
+    """A Ray that is started or joined in the block listens only on loopback."""
+    from ray._private import ray_constants
+
+    before, ray_constants.ENABLE_RAY_CLUSTER = ray_constants.ENABLE_RAY_CLUSTER, False  # Ray has read the variable
+    try:
+        with in_environment(BEYOND_LOOPBACK, "0"):
+            yield
+    finally:
+        ray_constants.ENABLE_RAY_CLUSTER = before
+
+
+def is_on_loopback(address: str) -> bool:
+    """Return whether the head at HOST:PORT or `auto` is on this machine, and lets no other one join."""
+    host, _, port = resolved(address).rpartition(":")
+    if host not in _LOOPBACK:
+        return False
+    try:  # a head that listens on all interfaces has taken its port on this other address of loopback too
+        socket.create_server(("127.0.0.2", int(port))).close()
+    except OSError as error:
+        return error.errno != errno.EADDRINUSE
+    return True
+
+
+def explained(error: str) -> str:
+    """Return an error of Ray's start, in other words where its own name no way out."""
+    if _SOCKET_TOO_LONG not in error:
+        return error
+    return f"{temporary_folder()} is too long for the paths of Ray's sockets; name a shorter folder in RAY_TMPDIR"
 
 
 def _job_config() -> Any:
@@ -119,11 +171,13 @@ def knock(address: str) -> None:
         socket.create_connection((host.strip("[]"), int(port)), timeout=10.0).close()
 
 
-def _resolved(address: str) -> str:
+def resolved(address: str) -> str:
     """Return where Ray would connect. For `auto`, that may be a cluster that it remembers and that has ended."""
+    if address != "auto":
+        return address
     from ray._private.services import get_ray_address_from_environment
 
-    return str(get_ray_address_from_environment(address, None)) if address == "auto" else address
+    return str(get_ray_address_from_environment(address, os.path.join(temporary_folder(), "ray")))
 
 
 def is_running_here() -> bool:
@@ -132,14 +186,16 @@ def is_running_here() -> bool:
     Ray's own function for this would import Ray, which must first be told how to authenticate.
     """
     try:
-        knock(Path(_temporary_folder(), "ray", "ray_current_cluster").read_text().strip())
+        knock(Path(temporary_folder(), "ray", "ray_current_cluster").read_text().strip())
     except OSError:
         return False
     return True
 
 
-def _temporary_folder() -> str:
-    return os.environ.get("RAY_TMPDIR") or os.environ.get("TMPDIR") or "/tmp"
+def temporary_folder() -> str:
+    """Return the folder for Ray's logs and sockets. A scheduler's TMPDIR is often too long for these."""
+    usual = os.environ.get("TMPDIR") or "/tmp"
+    return os.environ.get("RAY_TMPDIR") or (usual if len(os.fsencode(usual)) <= _LONGEST_FOLDER_BYTES else "/tmp")
 
 
 @contextmanager
@@ -206,7 +262,7 @@ def _uninterrupted() -> Iterator[None]:
 
 
 def start(cpus: int, attempts: int = START_ATTEMPTS, **options: Any) -> None:
-    """Start Ray here. It gives its own processes 30 s, which a busy machine can exceed: so it is tried again.
+    """Start Ray on loopback. It gives its own processes 30 s, which a busy machine can exceed: so it is tried again.
 
     Raises OSError when Ray's folder for temporary files takes nothing, for which Ray itself has no word but a timeout.
     """
@@ -218,7 +274,7 @@ def start(cpus: int, attempts: int = START_ATTEMPTS, **options: Any) -> None:
         for attempt in range(1, attempts + 1):
             try:
                 settings = {"logging_level": logging.ERROR, "job_config": _job_config()} | options
-                with no_usage_requests():
+                with no_usage_requests(), _on_loopback(), in_environment("RAY_TMPDIR", temporary_folder()):
                     ray.init(address="local", num_cpus=cpus, log_to_driver=False, **settings)
                 return
             except Exception as error:
@@ -232,7 +288,7 @@ def start(cpus: int, attempts: int = START_ATTEMPTS, **options: Any) -> None:
 
 def _check_temporary() -> None:
     """Raises OSError when Ray's folder for temporary files, which needs little room, has none."""
-    folder = _temporary_folder()
+    folder = temporary_folder()
     try:
         os.makedirs(folder, exist_ok=True)
         with tempfile.TemporaryFile(dir=folder) as file:
@@ -265,7 +321,7 @@ def set_authentication(address: str | None) -> None:
     """Say how Ray authenticates, unless the environment does (RAY_AUTH_MODE), because Ray's clients and servers guess
     differently.
 
-    Ray listens on every interface, so a Ray of our own gets a token that lives as long as it does. A cluster is met
+    Other users reach loopback too, so a Ray of our own gets a token that lives as long as it does. A cluster is met
     with the token of this user, if there is one (RAY_AUTH_TOKEN, RAY_AUTH_TOKEN_PATH or ~/.ray/auth_token).
     """
     if "RAY_AUTH_MODE" in os.environ:

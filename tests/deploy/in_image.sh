@@ -2,7 +2,6 @@
 # Runs the README's job in an image, which needs no network for it:
 #   docker run --rm --network none --shm-size 2g --entrypoint sh clipmill:cpu -c "$(cat tests/deploy/in_image.sh)"
 set -eu
-export RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER=0 # Ray takes the loopback address, and does not look for another
 test "$(id -un)" = clipmill
 GCSFS_NO_TELEMETRY=1 python -c 'import adlfs, gcsfs, s3fs, yt_dlp'
 clipmill demo

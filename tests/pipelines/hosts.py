@@ -33,6 +33,7 @@ HOME = "/srv/home"
 TOKEN = f"{HOME}/.ray/auth_token"
 STORE = {"AWS_ENDPOINT_URL": "http://head:8333", "AWS_DEFAULT_REGION": "us-east-1"}
 KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+_LOOPBACK = ("127.", "[::1]", "[::ffff:127.")
 _OWN_FOLDERS = ("/srv", "/tmp")
 _ENVIRONMENT = {name: value for name, value in QUICK_TO_NOTICE.items() if name != "RAY_AUTH_MODE"} | {
     "HOME": HOME,
@@ -128,8 +129,8 @@ class Host:
         return command.output
 
     def start_head(self, cpus: int, gpus: int = 0) -> Command:
-        """Start `clipmill cluster`, and wait until Ray is up."""
-        command = self.start("clipmill", "cluster", "--cpus", cpus, "--gpus", gpus)
+        """Start `clipmill cluster --allow-join`, and wait until Ray is up."""
+        command = self.start("clipmill", "cluster", "--allow-join", "--cpus", cpus, "--gpus", gpus)
         command.wait_for("clipmill cluster --join")
         return command
 
@@ -168,6 +169,19 @@ class Host:
                 process = psutil.Process(pid)
                 if os.readlink(f"/proc/{process.pid}/ns/pid") == own and title in " ".join(process.cmdline()):
                     found.append(process)
+        return found
+
+    def open_ports(self, until: Callable[[], object]) -> set[str]:
+        """Watch the listening sockets for so long, and return the lines of `ss` about those beyond loopback."""
+        found: set[str] = set()
+
+        def look() -> object:
+            command = ["nsenter", f"--target={self._pid}", "--net", "ss", "-ltunpH"]
+            lines = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
+            found.update(line for line in lines if not line.split()[4].startswith(_LOOPBACK))
+            return until()
+
+        wait_until(look, 600, lambda: self._commands[-1].output, 0.2)
         return found
 
     def link(self, up: bool) -> None:

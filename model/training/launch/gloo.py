@@ -1,22 +1,25 @@
-"""Choose the network interface on which gloo listens for the ranks of other machines.
+"""Choose the network interface on which ranks listen for each other. None of their ports asks for a token.
 
 Gloo offers them the address of this host's name. Debian and Ubuntu map that name to 127.0.1.1, which no other machine
-can reach. A run on GPUs needs gloo too, for checkpoints and flags.
+can reach. A run on GPUs needs gloo too, for checkpoints and flags. Ranks that are all on one machine use loopback.
 """
 
 import ipaddress
 import os
 import resource
 import socket
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 
 import psutil
 import torch.distributed as dist
 
+from curation.environment import in_environment
 from model.training.run_file.config_file import ConfigError
 
 _INTERFACE = "GLOO_SOCKET_IFNAME"
 _ANY_PORT = 9
+LOOPBACK = "127.0.0.1"
 
 
 def allow_many_sockets() -> None:
@@ -24,6 +27,24 @@ def allow_many_sockets() -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(ValueError, OSError):  # macOS refuses its own hard limit
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+
+
+@contextmanager
+def on_loopback() -> Iterator[None]:
+    """The groups that are made in the block listen on loopback, unless the user chose an interface."""
+    with ExitStack() as variables:
+        for name in (_INTERFACE, "NCCL_SOCKET_IFNAME"):
+            variables.enter_context(in_environment(name, os.environ.get(name) or _interface_with(LOOPBACK)))
+        yield
+
+
+def store_on_loopback(port: int = 0) -> dist.TCPStore:
+    """Start the server of a rendezvous, which torch's own on that port will share. Theirs listens on all interfaces."""
+    listener = socket.create_server((LOOPBACK, port), backlog=socket.SOMAXCONN)
+    port = listener.getsockname()[1]
+    return dist.TCPStore(
+        LOOPBACK, port, is_master=True, wait_for_workers=False, multi_tenant=True, master_listen_fd=listener.detach()
+    )
 
 
 def listen_for_ranks(store: dist.Store, rank: int, world: int, master: str) -> None:
@@ -46,12 +67,14 @@ def listen_at(address: str) -> None:
     Raises:
         ConfigError: no interface has the address.
     """
-    if not _needs_interface():
-        return
+    if _needs_interface():
+        os.environ[_INTERFACE] = _interface_with(address)
+
+
+def _interface_with(address: str) -> str:
     for interface, addresses in psutil.net_if_addrs().items():
         if any(each.address.partition("%")[0] == address for each in addresses):
-            os.environ[_INTERFACE] = interface
-            return
+            return str(interface)
     raise ConfigError(
         f"{socket.gethostname()}: no network interface has the address {address}; "
         f"set {_INTERFACE} to the interface that reaches the other machines"

@@ -8,16 +8,17 @@ import resource
 import socket
 import warnings
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from datetime import timedelta
 from pathlib import Path
 
 import torch
 import torch.distributed as dist
 
+from curation.environment import in_environment
 from model._device import default_device
 from model.training._groups import Ranks, forget_groups
-from model.training.launch.gloo import allow_many_sockets, listen_for_ranks
+from model.training.launch.gloo import LOOPBACK, allow_many_sockets, listen_for_ranks, on_loopback, store_on_loopback
 from model.training.launch.ports import check_ports
 from model.training.launch.torchrun import fresh_prefix, is_under_torchrun
 
@@ -31,6 +32,17 @@ def process_group(*, threads: int, cpu: bool = False) -> Iterator[Ranks]:
     Args:
         cpu: leave the GPUs alone.
     """
+    is_local = _is_on_one_machine() and not dist.is_initialized()  # of somebody else's group, the hosts are not known
+    with on_loopback() if is_local else nullcontext(), _group(threads, cpu) as ranks:
+        yield ranks
+
+
+def _is_on_one_machine() -> bool:
+    return int(os.environ.get("LOCAL_WORLD_SIZE", "1")) >= int(os.environ.get("WORLD_SIZE", "1"))
+
+
+@contextmanager
+def _group(threads: int, cpu: bool) -> Iterator[Ranks]:
     # The lowest torch that we support lacks its successor, and every rank would print this at every start.
     warnings.filterwarnings("ignore", message=".*all_gather_into_tensor` is deprecated")
     allow_many_sockets()
@@ -74,15 +86,25 @@ def backend_for(*, has_gpus: bool) -> str:
 
 def _join(backend: str) -> None:
     """Form the group that the environment describes."""
-    store, rank, world = next(dist.rendezvous("env://", timeout=_TIMEOUT))
+    store, rank, world = _rendezvous()
     store.set_timeout(_TIMEOUT)
     store = dist.PrefixStore("clipmill", store)  # torchrun keeps its own keys there
     if is_under_torchrun():
         store = dist.PrefixStore(fresh_prefix(store, rank, world), store)
-    if int(os.environ.get("LOCAL_WORLD_SIZE", "1")) < world:
+    if not _is_on_one_machine():
         listen_for_ranks(store, rank, world, os.environ["MASTER_ADDR"])
         check_ports(store, rank, world)
     dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=_TIMEOUT)
+
+
+def _rendezvous() -> tuple[dist.Store, int, int]:
+    """Return the ranks' store, this rank and their number. The first rank serves the store, unless torchrun does."""
+    if not _is_on_one_machine() or os.environ.get("TORCHELASTIC_USE_AGENT_STORE") == "True":
+        return next(dist.rendezvous("env://", timeout=_TIMEOUT))
+    # It must live until the rendezvous has its own reference to the server.
+    _server = store_on_loopback(int(os.environ["MASTER_PORT"])) if os.environ["RANK"] == "0" else None
+    with in_environment("MASTER_ADDR", LOOPBACK):
+        return next(dist.rendezvous("env://", timeout=_TIMEOUT))
 
 
 # ----------------------------------------------------------------------------------------------------------------------

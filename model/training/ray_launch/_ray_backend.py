@@ -5,12 +5,13 @@ import os
 import traceback
 from contextlib import ExitStack
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 from ray.train.torch import TorchConfig
 from ray.util import get_node_ip_address
 
 from model.training.launch.failures import Interrupted, is_expected, is_permanent
-from model.training.launch.gloo import allow_many_sockets, listen_at
+from model.training.launch.gloo import LOOPBACK, allow_many_sockets, listen_at, on_loopback, store_on_loopback
 from model.training.launch.ports import Blocked, Endpoint, PortProbe, raise_if_blocked
 from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.output_lock import RUN_ID
@@ -22,10 +23,11 @@ from model.training.tools.measure import measure_into_output
 worker_stop = StopRequest()  # a worker is a process, and serves one attempt
 _for_life = ExitStack()
 _probe = PortProbe()
+_stores: list[object] = []  # a store ends with its last reference
 
 
 class NodeAddressConfig(TorchConfig):
-    """Gloo uses the addresses at which the cluster's nodes reach each other."""
+    """Gloo uses the addresses at which the cluster's nodes reach each other, or loopback on one node."""
 
     @property
     def backend_cls(self) -> type:
@@ -35,18 +37,32 @@ class NodeAddressConfig(TorchConfig):
 class _Backend(TorchConfig().backend_cls):  # type: ignore[misc]
     def on_start(self, worker_group: Any, backend_config: TorchConfig) -> None:
         # Ray forms the process group here, before any code of the run.
-        if len(set(worker_group.execute(get_node_ip_address))) > 1:
-            worker_group.execute(_listen_at_node_address)
-            endpoints = worker_group.execute(_open_port)
-            results = worker_group.execute(_try_ports, endpoints)
-            worker_group.execute(_close_port)
-            raise_if_blocked(results)
         worker_group.execute(allow_many_sockets)
         worker_group.execute(_listen_for_signals)
+        if len(set(worker_group.execute(get_node_ip_address))) == 1:
+            worker_group.execute(_listen_on_loopback)
+            with patch("ray.train.torch.config.get_address_and_port", _open_store):  # Ray runs it on the first rank
+                super().on_start(worker_group, backend_config)
+            return
+        worker_group.execute(_listen_at_node_address)
+        endpoints = worker_group.execute(_open_port)
+        results = worker_group.execute(_try_ports, endpoints)
+        worker_group.execute(_close_port)
+        raise_if_blocked(results)
         super().on_start(worker_group, backend_config)
 
     def on_shutdown(self, worker_group: Any, backend_config: TorchConfig) -> None:
         """Ray kills the workers next. Destroying their group first would wait for a rank that is frozen or gone."""
+
+
+def _listen_on_loopback() -> None:
+    _for_life.enter_context(on_loopback())
+
+
+def _open_store() -> tuple[str, int]:
+    store = store_on_loopback()
+    _stores.append(store)
+    return LOOPBACK, store.port
 
 
 def _listen_at_node_address() -> None:

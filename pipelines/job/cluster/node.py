@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from itertools import islice
 from pathlib import Path
 
+from curation.cluster.connection import BEYOND_LOOPBACK, temporary_folder
 from pipelines.job.cluster.supervisor import supervised
 
 PORTS = range(10002, 20000)
@@ -37,11 +38,13 @@ class Node:
     Args:
         options: further options of `ray start`.
         drain_s: how long running work may take to leave the node when it stops, unless Ray's own variable says.
+        is_open: other machines can reach it. Otherwise it listens only on loopback.
     """
 
-    def __init__(self, options: Sequence[str], drain_s: float) -> None:
+    def __init__(self, options: Sequence[str], drain_s: float, *, is_open: bool) -> None:
         defaults = _LOG_MONITOR | {_DRAIN: str(drain_s)}
         environment = defaults | os.environ | {"RAY_AUTH_MODE": "token", "RAY_USAGE_STATS_ENABLED": "0"}
+        environment |= {BEYOND_LOOPBACK: "1" if is_open else "0", "RAY_TMPDIR": temporary_folder()}
         environment["PATH"] = f"{Path(sys.executable).parent}:{environment.get('PATH', '')}"
         try:
             self.drain_s = min(max(0.0, float(environment[_DRAIN])), 1e8)  # no timer takes "inf"

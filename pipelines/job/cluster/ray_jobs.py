@@ -18,13 +18,14 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Literal
 
 from curation.addresses import NEEDS_DASHBOARD
+from curation.cluster.connection import reaching, set_authentication
 from pipelines.job.resources.nodes import largest, total
 from pipelines.spec import Spec, chat_keys
 from pipelines.spec.changes import Scoring, named_scorers
@@ -115,8 +116,6 @@ class RayJobs:
     def _prepare(self) -> None:
         """Say how Ray authenticates before it is imported, and not before it answers: the token of a cluster that is
         being started is made meanwhile. Raises RayUnreachable."""
-        from curation.cluster.connection import set_authentication
-
         if "ray" in sys.modules:
             return
         if "RAY_AUTH_MODE" not in os.environ and self.address.startswith("http"):
@@ -143,7 +142,8 @@ class RayJobs:
 
             for name in _UPLOAD_LOGGERS:
                 logging.getLogger(name).setLevel(logging.WARNING)
-            self._connected = Patient(self.address)
+            with nullcontext() if "://" in self.address else reaching(self.address):
+                self._connected = Patient(self.address)
         return self._connected
 
     @contextmanager

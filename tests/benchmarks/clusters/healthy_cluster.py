@@ -32,7 +32,7 @@ _LOOK_S = 1.0
 
 def start_node(host: Host, *options: str) -> None:
     """A release does not say when Ray is up."""
-    command = host.start(*CLIPMILL, "cluster", "--cpus=1", *options)
+    command = host.start(*CLIPMILL, "cluster", "--cpus=1", *options, CLIPMILL_ALLOW_JOIN="1")
     wait_until(lambda: host.processes("raylet/raylet"), 300, lambda: command.output, _LOOK_S)
 
 

@@ -66,6 +66,28 @@ def test_ranks_name_a_closed_port_and_train_behind_the_documented_firewall(tmp_p
         assert list(hosts.shared.glob("run/*/checkpoints/step-00000002/__1_*.distcp"))
 
 
+@pytest.mark.parametrize("launcher", ["alone", "environment", "ray", "torchrun"])
+def test_a_run_on_one_machine_listens_only_on_loopback(tmp_path, shards, launcher):
+    with Hosts(tmp_path) as hosts:
+        scratch = f"/srv/{'scratch-of-a-scheduler/' * 5}tmp"
+        host = hosts.add("head", TMPDIR=scratch, OMP_NUM_THREADS="1")
+        host.file(scratch).mkdir(parents=True)
+        data = shutil.copytree(shards, hosts.shared / "shards")
+        config = small_run(hosts.shared / "run", data, f"preset: image-to-video-320, {FEW}")
+        train = ["clipmill", "train", written(hosts.shared, config)]
+        if launcher == "environment":
+            group = {"WORLD_SIZE": "2", "LOCAL_WORLD_SIZE": "2", "MASTER_ADDR": "head", "MASTER_PORT": "29500"}
+            commands = [host.start(*train, RANK=rank, LOCAL_RANK=rank, **group) for rank in "01"]
+        elif launcher == "torchrun":  # as the manual has it
+            torchrun = ["torchrun", "--rdzv-backend", "c10d", "--rdzv-conf", "store_type=file", "--nproc-per-node", 2]
+            commands = [host.start(*torchrun, "--no-python", *train, TORCH_DISABLE_SHARE_RDZV_TCP_STORE="1")]
+        else:
+            commands = [host.start(*train, *(["--ray", "--workers", 2] if launcher == "ray" else []))]
+        assert host.open_ports(until=lambda: all(each.poll() is not None for each in commands)) == set()
+        for command in commands:
+            assert command.wait() == 0, command.output
+
+
 def test_a_run_on_its_own_ray_outlasts_the_start_of_an_open_cluster_on_its_host(tmp_path, shards):
     with Hosts(tmp_path) as hosts:
         host = hosts.add("head", RAY_AUTH_MODE="disabled")

@@ -1,5 +1,6 @@
 """What ranks need of their hosts: open ports, locked memory, and the command's settings of NCCL."""
 
+import os
 import pickle
 import resource
 from concurrent.futures import ThreadPoolExecutor
@@ -11,8 +12,9 @@ from torch._inductor.runtime.cache_dir_utils import default_cache_dir
 
 from model.training.launch import ranks as _rdma
 from model.training.launch.failures import describe, is_permanent
+from model.training.launch.gloo import listening_address
 from model.training.launch.ports import Endpoint, HostUnreachable, PortProbe, check_ports, raise_if_blocked
-from model.training.launch.ranks import _TIMEOUT, backend_for
+from model.training.launch.ranks import _TIMEOUT, backend_for, process_group
 from model.training.ray_launch._ray_driver import forwarded_variables
 
 
@@ -61,3 +63,11 @@ def test_ranks_on_ray_get_the_users_settings_and_not_those_of_the_drivers_host(m
 
 def test_the_groups_of_replicas_on_gpus_get_the_timeout_of_the_run():
     assert dist.distributed_c10d._get_default_timeout(dist.Backend(backend_for(has_gpus=True))) == _TIMEOUT
+
+
+def test_ranks_on_one_machine_use_loopback_and_hand_that_to_no_later_run(monkeypatch):
+    monkeypatch.delenv("NCCL_SOCKET_IFNAME", raising=False)
+    with process_group(threads=0, cpu=True):
+        assert listening_address()[1] == "127.0.0.1"
+        assert "NCCL_SOCKET_IFNAME" in os.environ
+    assert "NCCL_SOCKET_IFNAME" not in forwarded_variables()

@@ -145,3 +145,17 @@ def test_what_is_no_address_of_a_head_is_refused_in_one_line(address: str) -> No
 def test_an_address_of_ray_client_points_to_submit(nobody: str) -> None:
     with pytest.raises(ClusterError, match="send it with `clipmill submit`"), connection.cluster(f"ray://{nobody}"):
         pass
+
+
+def test_a_ray_that_a_job_starts_listens_only_on_loopback(ray_cluster) -> None:
+    servers = [each for each in psutil.Process().children() if each.name() in ("raylet", "gcs_server")]
+    sockets = [each for server in servers for each in server.net_connections() if each.status == psutil.CONN_LISTEN]
+    assert {each.laddr.ip.removeprefix("::ffff:") for each in sockets} == {"127.0.0.1"}
+    assert connection.is_on_loopback(ray_cluster.address)
+
+
+def test_a_tmpdir_that_is_too_long_for_sockets_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("RAY_TMPDIR", raising=False)
+    for given, used in (("/scratch/ann", "/scratch/ann"), ("/scratch/slurm_jobdir/1355700/tmp.node0016", "/tmp")):
+        monkeypatch.setenv("TMPDIR", given)
+        assert connection.temporary_folder() == used

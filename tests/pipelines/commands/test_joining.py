@@ -127,3 +127,26 @@ def test_a_worker_waits_for_a_head_that_is_not_there_yet(tmp_path) -> None:
         head.start_head(cpus=1)
         joining.wait_for("Joined")
         assert not worker.file(TOKEN).exists()
+
+
+def test_until_others_may_join_every_port_is_on_loopback_and_a_long_tmpdir_does_no_harm(tmp_path) -> None:
+    with Hosts(tmp_path) as hosts:
+        scratch = f"/srv/{'scratch-of-a-scheduler/' * 5}tmp"
+        head, worker = hosts.add("head", TMPDIR=scratch), hosts.add("worker", RAY_AUTH_TOKEN="any")
+        head.file(scratch).mkdir(parents=True)
+        videos = write_films(hosts.shared / "videos", 1)
+        options = [videos, "--set", "scores.text=off", "--preset", "none"]
+
+        def run(*words: object) -> None:
+            command = head.start("clipmill", *words)
+            assert head.open_ports(until=lambda: command.poll() is not None) == set()
+            assert command.wait() == 0, command.output
+
+        run("curate", *options, "-o", "own", "--address", "local")
+        head.start("clipmill", "cluster", "--cpus", 2).wait_for("To add others, start it with --allow-join")
+        head.start("clipmill", "serve", "datasets", "--input", videos, "--installed").wait_for("Ctrl-C")
+        run("submit", *options, "-o", "served", "--wait")
+        run("doctor", "--address", "auto")
+        run("doctor", "--address", "localhost:6379")
+        run("status", "--ray", "--address", "127.0.0.1:6379")
+        worker.start("clipmill", "cluster", "--join", "head").wait_for("If it runs, start it with --allow-join")

@@ -47,8 +47,7 @@ def new_process(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_folder_for_temporary_files_that_is_full_is_said_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.delenv("RAY_TMPDIR", raising=False)
-    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setenv("RAY_TMPDIR", str(tmp_path))
     with full_disk(), pytest.raises(ClusterError) as said, cluster(cpus=1):
         pass
     assert str(said.value) == (

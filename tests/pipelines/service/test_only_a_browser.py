@@ -43,7 +43,6 @@ def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Proxied]
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(tmp_path / "ray-token"))
-    monkeypatch.setenv("RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER", "0")  # Ray takes the loopback address
     dashboard = free_port()
     cluster = [sys.executable, "-m", "pipelines.commands.main", "cluster", "--cpus", "2"]
     cluster += ["--port", str(free_port()), "--dashboard-port", str(dashboard)]
