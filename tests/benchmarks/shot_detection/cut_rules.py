@@ -17,6 +17,10 @@ more and how many fewer there are without the rule. The reduced frames are kept 
 Other rules were tried, and none saved more than two transitions or shots: trims at weak candidates, jump cuts by
 replaced pixels, exact ends beside a blank frame, following the detail through a weak candidate, a test for passing
 objects, and removing blurred bars. The first two each harmed ten shots.
+
+The paper's passes gain nothing here, and stay because they are the paper's. Removing bars gains where they are wide,
+which `hidden_cuts` measures. Without splits, `continuity` drops the whole clip, so fewer transitions are left and more
+shots are harmed.
 """
 
 import json
