@@ -244,6 +244,7 @@ def recipe_command(
     from model.training.run_file.config_file import parse_config
     from model.training.tools.fine_tune import fine_tune
     from model.training.tools.recipe import recipe
+    from model.training.tools.trained_models import protect_starts
 
     def act() -> None:
         named = {stage: name for stage, name in (("I", images), ("II", videos), ("III", finetune)) if name}
@@ -253,7 +254,9 @@ def recipe_command(
                 prompts=prompts or None, images=first_frames, lora=lora, expert=expert, trigger_word=trigger_word,
                 trigger_alone=trigger_alone or None,
             )  # fmt: skip
-            made.notes.append(f"the run will be written to {parse_config(made.text).output}")
+            config = parse_config(made.text)
+            protect_starts(config)
+            made.notes.append(f"the run will be written to {config.output}")
         else:
             made = recipe(dataset, named, tiny=tiny, mini=mini)
         click.echo(made.text, nl=False)

@@ -18,6 +18,7 @@ FRAMES_PER_LATENT = 4
 SMALL, LARGE = T2V_SMALL.shape, TI2V.shape
 """The videos of Wan2.1-T2V-1.3B and of Wan2.2-TI2V-5B."""
 _PIPELINES = ("WanPipeline", "WanImageToVideoPipeline")
+_NETWORKS = ("transformer", "transformer_2", "vae", "text_encoder", "image_encoder")
 _PIPELINE_MULTIPLE = 16  # diffusers' pipeline refuses other sizes
 _COVERED = "Clipmill covers Wan 2.1 and 2.2 for text-to-video and image-to-video (docs/reference/wan.md)"
 _OTHER_TRAINERS = "For another model, `clipmill export` writes the clips for another trainer (docs/exports.md)"
@@ -52,6 +53,24 @@ def check_covered(folder: Path) -> None:
         raise not_covered(folder, f"a model with {network['in_channels']} input channels, as those for control videos")
     if any(index.get("transformer_2") or ()) and not 0 < (index.get("boundary_ratio") or 0) < 1:
         raise ModelDirectoryError(f"{folder / INDEX} has two transformers, but no boundary_ratio; download it again")
+
+
+def check_complete(folder: Path) -> None:
+    """Raise ModelDirectoryError if a part or a file of weights is missing, as after a download that was cut off."""
+    for name in part_names(folder):
+        if not (folder / name).is_dir() or (name in _NETWORKS and not _has_all_weights(folder / name)):
+            raise ModelDirectoryError(f"{folder / name} is incomplete; download the whole model")
+
+
+def part_names(folder: Path) -> list[str]:
+    """Return the folders that a model's index names."""
+    return [name for name, kind in read_json(folder / INDEX).items() if isinstance(kind, list) and any(kind)]
+
+
+def _has_all_weights(network: Path) -> bool:
+    files = {file.name for file in network.glob("*.safetensors") if file.is_file()}
+    maps = [read_json(index).get("weight_map", {}) for index in network.glob("*.safetensors.index.json")]
+    return bool(files) and all(files.issuperset(each.values()) for each in maps)
 
 
 def boundary_of(folder: Path) -> float | None:

@@ -34,6 +34,7 @@ from model.families.wan.directory import (
     FRAMES_PER_LATENT,
     INDEX,
     LARGE,
+    check_complete,
     is_wan,
     not_covered,
     published_like,
@@ -168,8 +169,10 @@ class Wan(Family):
 
     @classmethod
     def without_weights(cls, config: TrainConfig, stage: StageConfig) -> Wan:
-        refuse_single_file(Path(config.model.start))
-        return cls(WanModel.without_weights(Path(config.model.start), stage.expert or "high_noise"))
+        refuse_single_file(start := Path(config.model.start))
+        model = WanModel.without_weights(start, stage.expert or "high_noise")
+        check_complete(start)
+        return cls(model)
 
     def batch_flops(self, batch: WanBatch, trained_share: float) -> float:
         return (2 + trained_share) * len(batch.x0) * forward_flops(network_json(self.network), batch.x0.shape[1:])

@@ -20,7 +20,7 @@ from torch import Tensor
 from curation.weights.compat import ensure_torchvision
 from model.errors import ModelDirectoryError
 from model.families.wan._files import TRANSFORMERS, without_progress_bars
-from model.families.wan.directory import INDEX, boundary_of, check_covered, not_covered
+from model.families.wan.directory import INDEX, boundary_of, check_complete, check_covered, not_covered, part_names
 from model.families.wan.lora import expert_in_name, read_adapters
 from model.families.wan.model import WanModel
 from model.families.wan.published import Published, built_like
@@ -97,6 +97,7 @@ def merge_loras(base: Path, loras: Sequence[tuple[str, float]], target: Path, dt
     """
     _check_unused(target)
     model, read = WanModel.without_weights(base), [(read_adapters(Path(path)), scale) for path, scale in loras]
+    check_complete(base)
     for adapters, _ in read:
         if problem := adapters.why_not_for(model.transformer):
             raise LoraError(problem)
@@ -129,7 +130,7 @@ def _model_like(base: Path, target: Path, *, but: Sequence[str]) -> Iterator[Non
     try:
         yield
         for each in base.iterdir():
-            if each.is_dir() and each.name not in but and not each.name.startswith(".") and not each.samefile(target):
+            if each.name in part_names(base) and each.name not in but:
                 shutil.copytree(each, target / each.name, copy_function=_link_or_copy)
         shutil.copyfile(base / INDEX, target / INDEX)
     except BaseException:

@@ -117,8 +117,11 @@ def fine_tune(
         given["task"] = _task(usual, start, task)
     if expert is None and earlier and len(earlier.stages) == 1 and usual.experts:
         expert = earlier.stages[0].expert
+    starts = _starts(family_class(family), usual, loras, expert, all_weights=all_weights)
+    if lora and not any(path for path, _ in starts.values()):
+        raise ConfigError(f"--lora: {loras[0]} is for the other expert, so this run would not start from it")
     stages, chosen = [], []
-    for each, (path, its_rank) in _starts(family_class(family), usual, loras, expert, all_weights=all_weights).items():
+    for each, (path, its_rank) in starts.items():
         chosen.append(_kept_keys(path or next(iter(loras), start), usual) | given)
         stage = _usual_stage(usual, start, each, chosen[-1], all_weights=all_weights)
         stages.append(_with_lora(replace(stage, frame_buckets=(1,) if photos else ()), path, its_rank, rank))

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import torch
 
 from curation.dataset.trigger_word import model_text
-from curation.runs.files import STEPS, saved_steps, step_folder
+from curation.runs.files import STEPS, protect_step, saved_steps, step_folder
 from curation.runs.model_record import ModelRecord, loras_in, read_record
 from curation.storage.storage import Storage
 from model.training._checks import stage_folder
@@ -155,6 +155,14 @@ def loras_at(path: str, *, with_other_expert: bool = True) -> list[str]:
     own = _finished_lora(folder) if place.step is None else folder / step_folder(place.step)
     other = other_experts_lora(place.config, stage) if with_other_expert else None
     return [str(each) for each in (own, other) if each]
+
+
+def protect_starts(config: TrainConfig) -> None:
+    """Keep the saved steps from which this run starts: their own run may go on meanwhile, and thin them out."""
+    for start in [Path(stage.lora.start) for stage in config.stages if stage.lora and stage.lora.start]:
+        with suppress(ConfigError, OSError):  # somebody else's run may be read-only
+            if (place := _place(start.parent if start.is_file() else start)) and place.step is not None:
+                protect_step(Storage(str(stage_folder(place.config, place.number))), place.step)
 
 
 def finished_model(path: Path) -> Path:

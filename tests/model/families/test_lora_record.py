@@ -127,6 +127,16 @@ def test_the_step_at_which_a_stage_had_ended_stays_as_it_was(tmp_path, shards, w
     assert first.read_bytes() == before
 
 
+def test_the_step_that_a_recipe_starts_from_is_not_thinned_out(tmp_path, shards, wan):
+    def train(steps: int) -> Path:
+        config = wan_run(tmp_path / "run", shards, wan, f"name: a, steps: {steps}, lora: {{rank: 4}}")
+        return run(replace(config, saving=replace(config.saving, every=1, keep_loras=2))).parent
+
+    first = train(2) / step_folder(1)
+    assert parse_config(recipe("--from", first).stdout).stages[0].lora.start == str(first)
+    assert 1 in saved_steps(Storage(train(6)))
+
+
 @pytest.mark.parametrize(
     ("expert", "names"),
     [
@@ -153,3 +163,5 @@ def test_the_recipe_takes_a_download_of_both_experts_and_refuses_a_file_that_tel
     nameless = ("--from", wan_of("A14B"), "--lora", "style.safetensors")
     assert "style.safetensors does not say which expert" in recipe(*nameless).stderr
     assert parse_config(recipe(*nameless, "--expert", "low-noise").stdout).stages[0].lora.start == "style.safetensors"
+    for_the_other = ("--from", wan_of("A14B"), "--lora", copies[0], "--expert", "low-noise")
+    assert "is for the other expert" in recipe(*for_the_other).stderr

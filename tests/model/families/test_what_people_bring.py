@@ -1,5 +1,6 @@
 """A LoRA to start from, in the layouts of three trainers, and Wan's transformer as one file."""
 
+import json
 import shutil
 import subprocess
 import sys
@@ -213,6 +214,16 @@ def test_a_merged_model_makes_the_video_of_its_loras(tmp_path, shards, wan_of, v
     torch.testing.assert_close(clipmill.sample(tmp_path / "new", "a dog", **small), wanted, atol=1e-4, rtol=0)
     assert torch.equal(clipmill.sample(base, "zq, a dog", **small), before)
     assert "with 1 LoRA merged" in convert(shutil.copytree(lora, tmp_path / "download"), tmp_path / "b", "--base", base)
+
+
+def test_a_merge_takes_the_models_parts_alone_and_needs_all_of_them(tmp_path, wan, first):
+    base = shutil.copytree(wan, tmp_path / "base")
+    assert "merged" in convert(first, base / "merges/mine", "--base", base)
+    assert not (base / "merges/mine/merges").exists()
+    index = {"weight_map": {"a": "diffusion_pytorch_model.safetensors", "b": "not-downloaded.safetensors"}}
+    (base / "transformer/diffusion_pytorch_model.safetensors.index.json").write_text(json.dumps(index))
+    assert "transformer is incomplete" in convert(first, tmp_path / "half", "--base", base)
+    assert not (tmp_path / "half").exists()
 
 
 def test_a_second_video_does_not_replace_the_first(tmp_path, first, monkeypatch):

@@ -198,3 +198,10 @@ def test_what_the_run_would_refuse_is_refused_before_the_queue(service: Service,
     answer = service.http.post("/api/runs", json=order)
     refused(answer, 422, cause)
     assert cause in answer.json()["faults"][field]
+
+
+@pytest.mark.parametrize("lost", ["transformer_2/diffusion_pytorch_model.safetensors", "tokenizer"])
+def test_a_model_whose_download_was_cut_off_is_refused_before_the_queue(service: Service, lost: str) -> None:
+    (write_wan(service.folder / "films/models/wan", "A14B") / lost).rename(service.folder / "lost")
+    answer = service.http.post("/api/runs", json={"run_file": recipe(service, "wan").json()["run_file"]})
+    refused(answer, 422, f"wan/{lost.partition('/')[0]} is incomplete")
