@@ -103,6 +103,7 @@ SMOKE_RUNS = {
     "time_flaws VIDEOS work": "rolling bands",
     "svd_directory work --tiny --size 64x64 --frames 2 --steps 1": "compare:",
     "training loader --repeats 1": "share_of_bare_decode",
+    "tiers VIDEOS work DATASET": "2 too small",
     "training_feed loader DATASET/shards/default --clips 1": "| Clipmill |",
     "training_feed images DATASET/shards/default --images 8": "| near_keyframes | 8 |",
     "training_layout host --micro-steps 1": "defer_reduce: true |",

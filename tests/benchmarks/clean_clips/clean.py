@@ -48,8 +48,9 @@ def labelled_clips(exported: Sequence[Delivered], video: Labels) -> list[Deliver
 
 
 def judged_clips(exported: Sequence[Delivered], video: Labels) -> list[Delivered]:
-    """The first four of `labelled_clips`, and all those of a film."""
-    return labelled_clips(exported, video)[: None if video["kind"] == "film" else labels.MAX_CLIPS]
+    """The first four of `labelled_clips`, and all those of a film or of a video that tiers.py has marked."""
+    counts_all = video["kind"] == "film" or video.get("counts_all_clips")
+    return labelled_clips(exported, video)[: None if counts_all else labels.MAX_CLIPS]
 
 
 def faults(clip: Delivered, video: Labels) -> set[str]:
@@ -59,7 +60,11 @@ def faults(clip: Delivered, video: Labels) -> set[str]:
 
 def usable_spans(video: Labels) -> list[Sequence[float]]:
     """The longest usable part of each labelled clip that has one."""
-    return [span for label in video["clips"] if (span := labels.usable_span(label, video))]
+    return [span for label in _fit_clips(video) if (span := labels.usable_span(label, video))]
+
+
+def _fit_clips(video: Labels) -> list[Labels]:
+    return [label for label in video["clips"] if not label.get("is_unfit")]  # tiers.py marks them
 
 
 def covered_s(span: Sequence[float], clips: Sequence[Delivered]) -> float:
@@ -76,7 +81,7 @@ def tally_clips(exported: Sequence[Delivered], video: Labels) -> Tally:
     """A usable clip is delivered if clips without a fault cover half of its usable part."""
     kept, usable = judged_clips(exported, video), usable_spans(video)
     good = [clip for clip in exported if not faults(clip, video)]
-    whole = [label["span_s"] for label in video["clips"] if labels.is_usable(label, video)]
+    whole = [label["span_s"] for label in _fit_clips(video) if labels.is_usable(label, video)]
     plain = [clip for clip in kept if labels.labels_of(clip, video) and not labels.has_overlays(clip, video)]
     delivered_s = sum(covered_s(span, good) for span in usable)
     return {
@@ -109,12 +114,22 @@ def losses(exported: Sequence[Delivered], rows: Sequence[dict[str, Any]], video:
     good, lost = [clip for clip in exported if not faults(clip, video)], []
     for span in (span for span in usable_spans(video) if not is_delivered(span, good)):
         flawed = [clip for clip in exported if clip not in good and covered_s(span, [clip]) > labels.MIN_CLIP_S / 2]
-        stored = [row for row in rows if covered_s(span, [_stored(row)]) > labels.MIN_CLIP_S / 2]
+        stored = rows_showing(span, rows)
         causes = {f"kept with {fault}" for clip in flawed for fault in faults(clip, video)}
         causes.update(reason for row in stored for reason in row["reasons"])
         otherwise = "trimmed away" if is_delivered(span, [_stored(row) for row in stored]) else "cut up"
         lost.append((", ".join(sorted(causes)) or otherwise, flawed[0] if flawed else Delivered(*span, 0)))
     return lost
+
+
+def rows_showing(span: Sequence[float], rows: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
+    """The stored clips that show more than a second of a span."""
+    return [row for row in rows if covered_s(span, [_stored(row)]) > labels.MIN_CLIP_S / 2]
+
+
+def print_losses(lost: dict[str, list[Titled]]) -> None:
+    causes = Counter(cause for some in lost.values() for cause, _ in some)
+    print("usable clips lost:", "; ".join(f"{cause} {count}" for cause, count in causes.most_common()))
 
 
 def _stored(row: dict[str, Any]) -> Delivered:
@@ -160,7 +175,7 @@ def _count(results: Sequence[bool]) -> tuple[int, int]:
     return sum(results), len(results)
 
 
-def _cached(file: Path, compute: Callable[..., Any], *arguments: object) -> Any:
+def cached(file: Path, compute: Callable[..., Any], *arguments: object) -> Any:
     if not file.exists():
         file.write_text(json.dumps(compute(*arguments)))
     return json.loads(file.read_text())
@@ -202,13 +217,13 @@ def main() -> None:
     rows = []
     for name, hd in (("hd", True), ("low-resolution", False)):
         if paths := [path for path in videos if clean_run.is_hd(path) == hd]:
-            cost = _cached(work / f"{name}-cost.json", clean_run.curate, checkout, paths, work / name, filters)
+            cost = cached(work / f"{name}-cost.json", clean_run.curate, checkout, paths, work / name, filters)
             ratio = cost["job_s"] / cost["decode_s"]
             print(f"{name}: {len(paths)} videos, {cost['job_s']:.0f} s of CPU time, {ratio:.2f} times the decode")
             listed = work / f"{name}-exported-{judge}.json"
-            exported |= _cached(listed, clean_run.exported_clips, work / name, videos)
+            exported |= cached(listed, clean_run.exported_clips, work / name, videos)
             rows += clean_run.stored_clips(work / name)
-    cuts = None if options.no_cuts else _cached(work / "cuts.json", clean_run.detect_cuts, checkout, list(videos))
+    cuts = None if options.no_cuts else cached(work / "cuts.json", clean_run.detect_cuts, checkout, list(videos))
 
     delivered, others, lost = _by_video(exported, videos), {}, {}
     for path, video in videos.items():
@@ -216,8 +231,7 @@ def main() -> None:
         others[path] = tally_camera(its_rows, video) | (tally_cuts(cuts[path], video) if cuts else {})
         lost[path] = losses(delivered[path], its_rows, video)
     print_results(delivered, videos, others, each=options.each)
-    causes = Counter(cause for some in lost.values() for cause, _ in some)
-    print("usable clips lost:", "; ".join(f"{cause} {count}" for cause, count in causes.most_common()))
+    print_losses(lost)
     if filters:
         write_sheets(lost, work / "lost")
         print_severe(delivered, videos, work)

@@ -96,24 +96,24 @@ def detect_cuts(checkout: Path, paths: Sequence[str]) -> Any:
     return json.loads(subprocess.check_output(command, cwd=checkout, env=_environment(checkout)))
 
 
-def stored_clips(dataset: Path) -> list[dict[str, Any]]:
+def stored_clips(dataset: Path, decision: str = "default") -> list[dict[str, Any]]:
     """All clips, kept or not, with their `camera`, `text_area` and the `reasons` for which they are dropped."""
-    columns = ["clip_id", "source_uri", "start_s", "duration_s", "camera", "text_area"]
+    columns = ["clip_id", "source_uri", "start_s", "duration_s", "width", "height", "camera", "text_area"]
     parts = sorted(dataset.glob("clips/*.parquet"))
-    decided = pq.read_table(dataset / "decisions/default.parquet", columns=["clip_id", "reasons"]).to_pylist()
+    decided = pq.read_table(dataset / f"decisions/{decision}.parquet", columns=["clip_id", "reasons"]).to_pylist()
     reasons = {row["clip_id"]: row for row in decided}
     return [row | reasons[row["clip_id"]] for part in parts for row in pq.read_table(part, columns=columns).to_pylist()]
 
 
 def exported_clips(dataset: Path, videos: Mapping[str, Labels]) -> dict[str, list[dict[str, Any]]]:
     """By video, the fields of a `Delivered` for each clip in the shards that reaches into the labelled time."""
-    rows = {row["clip_id"]: row for row in stored_clips(dataset)}
+    rows = {row["clip_id"]: row for row in stored_clips(dataset) if row["source_uri"] in videos}
     files = defaultdict(list)
     for shard in sorted(dataset.glob("shards/default/*.tar")):
         with tarfile.open(shard) as tar:
             for member in tar:
-                if member.name.endswith(".mp4") and (file := tar.extractfile(member)):
-                    row = rows[member.name.removesuffix(".mp4")]
+                row = rows.get(member.name.removesuffix(".mp4"))
+                if row and (file := tar.extractfile(member)):
                     from_s, until_s = labelled_s(videos[row["source_uri"]])
                     if from_s - row["duration_s"] < row["start_s"] < until_s:
                         files[row["source_uri"]].append(file.read())

@@ -1,0 +1,122 @@
+"""The measures of clean.py for both tiers, on datasets that were curated from its videos with default settings.
+
+    python -m tests.benchmarks.clean_clips.tiers FOLDER WORK DATASET... [--part tuning] [--each]
+
+The datasets are `hd` and `low-resolution` in the folder that clean.py has named, or that of a job on FOLDER. They get
+the decision `finetune`, whose clips are judged in the job's shards. WORK gets the contact sheets, and lets a second run
+skip finished videos.
+
+For `finetune`, every labelled clip of a video counts, and not only four. A clip is not usable for it if it is
+
+    too small   its labelled image, inside its bars but before any crop, is below the preset's `short_side`
+    too still   the preset's limits of motion drop all stored clips that show it
+"""
+
+import argparse
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from curation.rules import presets
+from tests.benchmarks.clean_clips import clean, clean_run
+from tests.benchmarks.clean_clips import clean_labels as labels
+from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels
+from tests.benchmarks.clean_clips.clean_sheets import write_sheets
+from tests.benchmarks.harness import file_hash, new_parser, of_command
+
+Rows = list[dict[str, Any]]
+
+FINETUNE = "finetune"
+_STILL = {"motion.coarse below", "motion.subject below"}
+
+
+def why_unfit(label: Labels, video: Labels, rows: Rows) -> str | None:
+    """Return why `finetune` is not meant to keep a labelled clip that is usable for `clean`. `rows`: of its video."""
+    span = labels.usable_span(label, video)
+    if not span or not rows:
+        return None
+    left, top, right, bottom = label.get("inside_bars", labels.WHOLE)
+    short_side = min(rows[0]["width"] * (right - left), rows[0]["height"] * (bottom - top)) / 100
+    if short_side < presets.read(FINETUNE)["rules"]["short_side"]["min"]:
+        return "too small"
+    showing = clean.rows_showing(span, rows)
+    return "too still" if showing and all(_STILL.intersection(row["reasons"]) for row in showing) else None
+
+
+def is_kept(clip: Delivered, rows: Rows) -> bool:
+    """Whether the stored clip that it was made from is kept. If it is not recognized, that may be any of them."""
+    if clip.recognized:
+        rows = [max(rows, key=lambda row: labels.overlap_s(clip, (row["start_s"], row["start_s"] + row["duration_s"])))]
+    return any(not row["reasons"] for row in rows)
+
+
+def exported(dataset: Path, path: str, video: Labels, work: Path) -> list[Delivered]:
+    """Return the clips of a video in the job's shards."""
+    version = file_hash(dataset / "shards/default/index.json")[:12]
+    file = work / f"{version}-{video['sha256'][:16]}.json"
+    found = clean.cached(file, clean_run.exported_clips, dataset, {path: video})
+    return [Delivered(**fields) for fields in found.get(path, ())]
+
+
+def _rows_by_video(datasets: Sequence[Path], decision: str, videos: dict[str, Labels]) -> dict[str, Rows]:
+    rows = [row for dataset in datasets for row in clean_run.stored_clips(dataset, decision)]
+    return {path: [row for row in rows if row["source_uri"] == path] for path in videos}
+
+
+def _mark_unfit(videos: dict[str, Labels], rows: dict[str, Rows]) -> Counter[str]:
+    unfit = Counter[str]()
+    for path, video in videos.items():
+        video["counts_all_clips"] = True
+        for label in video["clips"]:
+            if why := why_unfit(label, video, rows[path]):
+                label["is_unfit"] = True
+                unfit[why] += 1
+    return unfit
+
+
+def _print_tier(
+    delivered: dict[str, list[Delivered]], videos: dict[str, Labels], rows: dict[str, Rows], work: Path, *, each: bool
+) -> None:
+    work.mkdir(exist_ok=True)
+    clean.print_results(delivered, videos, {path: {} for path in videos}, each=each)
+    lost = {path: clean.losses(delivered[path], rows[path], video) for path, video in videos.items()}
+    clean.print_losses(lost)
+    write_sheets(lost, work / "lost")
+    clean.print_severe(delivered, videos, work)
+
+
+def _options() -> argparse.Namespace:
+    parser = new_parser(__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("work", type=Path)
+    parser.add_argument("datasets", type=Path, nargs="+")
+    parser.add_argument("--part", choices=("tuning", "test"), default="test")
+    parser.add_argument("--each", action="store_true", help="list the faulty clips")
+    return parser.parse_args()
+
+
+def main() -> None:
+    options = _options()
+    videos = labels.find_videos(options.folder, options.part, lists=clean.LISTS)
+    options.work.mkdir(parents=True, exist_ok=True)
+    delivered: dict[str, list[Delivered]] = {path: [] for path in videos}
+    for dataset in options.datasets:
+        of_command("decide", dataset, "--preset", FINETUNE)
+        kept = {row["source_uri"] for row in clean_run.stored_clips(dataset) if not row["reasons"]}
+        for path in sorted(kept & videos.keys()):
+            delivered[path] = exported(dataset, path, videos[path], options.work)
+
+    print("clean")
+    rows = _rows_by_video(options.datasets, "default", videos)
+    _print_tier(delivered, videos, rows, options.work / "clean", each=options.each)
+
+    rows = _rows_by_video(options.datasets, FINETUNE, videos)
+    unfit = _mark_unfit(videos, rows)
+    print(f"{FINETUNE}; not usable for it: {unfit['too small']} too small, {unfit['too still']} too still")
+    best = {path: [clip for clip in clips if is_kept(clip, rows[path])] for path, clips in delivered.items()}
+    _print_tier(best, videos, rows, options.work / FINETUNE, each=options.each)
+
+
+if __name__ == "__main__":
+    main()
