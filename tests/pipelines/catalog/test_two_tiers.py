@@ -98,6 +98,20 @@ def test_finetune_builds_on_clean_whatever_the_jobs_rules_are(clips, job):
     assert numbers(clips.filter("finetune")) == numbers(clips.filter({"extends": "finetune"})) == list(CLEAN[4:])
 
 
+@pytest.mark.parametrize(
+    ("column", "good", "doubtful"),
+    [("motion_subject", 2.0, 0.3), ("continuity", 1.0, 0.8), ("overlay_left", 0.0, 0.5), ("height", 720, 360)],
+)
+def test_a_doubt_drops_a_clip_from_finetune_alone(tmp_path, column, good, doubtful):
+    def with_doubt(number, row):
+        scored(CLEAN[number], row)
+        row.update({column: doubtful if number else good, "aesthetic": None})
+
+    clips = clipmill.open(make_dataset(tmp_path / "out", clips=2, media=False, change=with_doubt))
+    assert numbers(clips.filter("clean")) == list(CLEAN[:2])
+    assert numbers(clips.filter("finetune")) == [CLEAN[0]]
+
+
 def test_finetune_is_nowhere_looser_than_clean():
     clean, finetune = (parse_rules(presets.read(name)["rules"] | {"crop": "auto"}) for name in presets.TIERS)
     assert set(presets.on_top_of(clean, finetune).rules) == set(finetune.rules)
