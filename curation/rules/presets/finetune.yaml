@@ -10,6 +10,7 @@ rules:
   motion.coarse: {min: 0.05}
   motion.subject: {min: 0.5}  # a pan or zoom over a still scene is no real motion
   continuity: {min: 0.9}
+  end_change: {max: 2, on_error: keep}
   overlay_left: {max: 0.4}
   crop_loss: {max: 0.25}
   crop_subject: {min: 0.95}

@@ -100,7 +100,7 @@ def test_finetune_builds_on_clean_whatever_the_jobs_rules_are(clips, job):
 
 @pytest.mark.parametrize(
     ("column", "good", "doubtful"),
-    [("motion_subject", 2.0, 0.3), ("continuity", 1.0, 0.8), ("overlay_left", 0.0, 0.5), ("height", 720, 360)],
+    [("motion_subject", 2.0, 0.3), ("end_change", 1.0, 2.2), ("overlay_left", 0.0, 0.5), ("height", 720, 360)],
 )
 def test_a_doubt_drops_a_clip_from_finetune_alone(tmp_path, column, good, doubtful):
     def with_doubt(number, row):
