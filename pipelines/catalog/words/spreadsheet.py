@@ -10,10 +10,14 @@ _FORMULA = r"^(\s*[=+\-@]|[\t\r])"
 _NUMBER = re.compile(r"-(\d+\.?\d*(e[+-]?\d+)?|inf)")
 
 
+def is_formula(text: str) -> bool:
+    """Return whether a spreadsheet would run this text."""
+    return bool(re.match(_FORMULA, text)) and not _NUMBER.fullmatch(text)
+
+
 def cell(value: object) -> object:
     """One value as `cells` gives it, also if it was read from a CSV file: a negative number stays one."""
-    is_formula = isinstance(value, str) and re.match(_FORMULA, value) and not _NUMBER.fullmatch(value)
-    return f"'{value}" if is_formula else value
+    return f"'{value}" if isinstance(value, str) and is_formula(value) else value
 
 
 def cells(column: pa.Array) -> pa.Array:

@@ -3,7 +3,8 @@
 https://huggingface.co/docs/datasets/video_dataset#videofolder. The clips are copied as they were cut, unless a model is
 named whose frame rate and lengths they should have.
 It reads a CSV file with pandas, which turns the caption "None" into no value and "007" into a number, quoted or not.
-A folder with such a caption gets `metadata.jsonl` instead.
+A spreadsheet runs the caption "=1+1", and a trainer would learn the apostrophe that prevents it. A folder with any such
+caption gets `metadata.jsonl` instead.
 """
 
 import csv
@@ -12,6 +13,7 @@ import json
 from collections.abc import Sequence
 from pathlib import Path
 
+from pipelines.catalog.words.spreadsheet import is_formula
 from pipelines.trainers._destination import Destination
 from pipelines.trainers.target import MODELS, Bucket, Model, Trainer, captioned
 
@@ -23,7 +25,7 @@ _NO_TEXT |= {"true", "false"}
 def configure(folder: Path | Destination, buckets: Sequence[Bucket], model: Model | None) -> dict[str, str]:
     """`metadata.csv`, or `metadata.jsonl`."""
     clips = captioned(folder, buckets)
-    if any(_is_misread_in_csv(caption) for _, caption in clips):
+    if any(_is_misread_in_csv(caption) or is_formula(caption) for _, caption in clips):
         lines = [json.dumps({"file_name": name, "caption": caption}) + "\n" for name, caption in clips]
         return {"metadata.jsonl": "".join(lines)}
     written = io.StringIO()

@@ -259,8 +259,8 @@ def test_the_shards_of_earlier_releases_give_what_they_know(plain, tmp_path, sid
 def test_declarations_outlast_a_trainers_folder(first, tmp_path, options):
     dataset, expected = first
     clipmill.open(dataset).export(tmp_path / "folder", caption="none", trigger="x", **options)
-    undeclared = {("unknown", ""): ("none", "")}  # these files have nothing to carry
-    assert set(curated(tmp_path / "folder", tmp_path / "out")) == {undeclared.get(each, each) for each in expected}
+    assert ("unknown", "") in expected
+    assert set(curated(tmp_path / "folder", tmp_path / "out")) == set(expected)
 
 
 def test_declarations_outlast_a_split_and_a_merge(first, tmp_path):

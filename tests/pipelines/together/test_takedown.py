@@ -2,6 +2,7 @@
 
 import base64
 import io
+import json
 import re
 import shutil
 import tarfile
@@ -17,6 +18,7 @@ import safetensors.torch
 from PIL import Image
 
 import clipmill
+from curation.dataset.made_from import DIGESTS
 from curation.runs.files import caption_files_of
 from curation.runs.sample_files import SampleOrder
 from curation.storage.storage import Storage
@@ -186,7 +188,8 @@ def test_nothing_of_the_video_is_left_but_what_the_command_names(root):
     now = contents(root)
     for name, data in before.items():
         is_of_others = not any(each[-24:] in name for each in ids) and "secret" not in name and name not in encoded
-        if is_of_others and (name.startswith("run") or name.endswith((".mp4", ".txt"))):
+        is_media = name.endswith((".mp4", ".txt")) and Path(name).name != DIGESTS
+        if is_of_others and (name.startswith("run") or is_media):
             assert now.get(name) == data, name
     rows = clipmill.open(root / "phone").to_arrow().to_pylist()
     for row in (*rows, *other_rows):  # clips that shared a tar with it have moved
@@ -203,7 +206,12 @@ def test_a_cleared_export_is_as_a_new_one_and_cleared_latents_need_no_encoding(r
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         clipmill.open(root / "phone").export(folder, "diffsynth", lengths=[9])
-    assert contents(folder) == cleared
+    renewed = contents(folder)
+    then, now = (json.loads(each.pop(".clipmill.json")) for each in (cleared, renewed))
+    assert renewed == cleared
+    # A takedown plans nothing, so it cannot say that a new export would choose the same sizes and lengths.
+    assert then.pop("made_from") != now.pop("made_from")
+    assert then == now
     said = precompute(lora_run(root, "run", "phone/shards/default"), None, str(root / "latents"))
     assert said.startswith("0 clips encoded")
     assert "0 deleted" in said

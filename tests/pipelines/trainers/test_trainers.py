@@ -225,7 +225,10 @@ def test_hugging_faces_reader_gives_every_clip_and_caption(root: Path, tmp_path:
         assert {frames for _, _, frames, _ in clips(tmp_path / "out").values()} == set(FRAMES)
 
 
-@pytest.mark.parametrize(("trainer", "caption"), [("finetrainers", "None"), ("folder", "007")])
+@pytest.mark.parametrize(
+    ("trainer", "caption"),
+    [("finetrainers", "None"), ("folder", "007"), ("folder", "=1+1"), ("finetrainers", '- a bird, "tame"')],
+)
 def test_hugging_faces_reader_gets_a_caption_that_is_no_text_in_a_csv_file(
     root: Path, tmp_path: Path, trainer: str, caption: str
 ) -> None:
