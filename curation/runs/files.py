@@ -12,6 +12,8 @@ NOTICES = "notices.txt"
 """The warnings and errors of the stage's log, one a line and each once."""
 SAMPLES = "samples"
 BATCHES = "batches"
+CLIPS = "clips.txt"
+"""The key and size of each clip that the stage began with, unless there are very many."""
 DATASETS = ".datasets.json"
 """In the folder of the run itself: the datasets that it has read, by which `clipmill remove` knows it as theirs."""
 _STEPS_A_FILE = 100  # one is read whole for a step's clips, and has 8 MB at a batch of 1,536

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from curation.dataset.copies import LATENTS_NOTE, note_copy
+from curation.dataset.copies import LATENTS_NOTE, Kind, note_copy
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from model.data.input_storage import InputStorage
@@ -40,7 +40,7 @@ def datasets_of(urls: Iterable[str]) -> list[str]:
     return sorted(found)
 
 
-def note_in_datasets(urls: Iterable[str], place: str) -> list[str]:
+def note_in_datasets(urls: Iterable[str], place: str, kind: Kind) -> list[str]:
     """Tell the datasets of these shards about a file or folder with copies of their clips, for `clipmill remove`.
 
     Returns those datasets.
@@ -49,7 +49,7 @@ def note_in_datasets(urls: Iterable[str], place: str) -> list[str]:
     with suppress(PermissionError):  # a user may be allowed to read only the shards
         for dataset in datasets_of(urls):
             if InputStorage(dataset).exists("decisions"):  # a note of latents can name any folder
-                note_copy(Storage(dataset), place)
+                note_copy(Storage(dataset), place, kind)
                 noted.append(dataset)
     return noted
 

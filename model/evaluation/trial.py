@@ -37,6 +37,7 @@ from curation.weights.packaged import EFFICIENTNET_LITE0, WeightsUnavailable, re
 from curation.weights.unfilled import Unfilled
 from model._device import available_memory, default_device
 from model.data.loader import load_batches
+from model.data.origins import removed_clips
 from model.data.sample import TrainingSample
 from model.data.selection import select
 from model.data.shards import SampleError
@@ -116,13 +117,26 @@ def run_trial(folder: Path) -> dict[str, Any]:
     model = VideoModel.load(str(trained), device=device, dtype=dtype)
     stage = config.stages[-1]
     clips = _held_out(trial, stage, model.size_multiple)
-    videos = [_video(trial, config, model, sample, place) for place, sample in enumerate(clips)]
-    result = _scores(stage, clips, videos) | _flaws(trial, clips) | {"seconds": round(time.monotonic() - began, 1)}
+    try:
+        videos = [_video(trial, config, model, sample, place) for place, sample in enumerate(clips)]
+        result = _scores(stage, clips, videos) | _flaws(trial, clips) | {"seconds": round(time.monotonic() - began, 1)}
+    finally:
+        _delete_removed(trial, clips)
     _write(done, result)
     for number in range(1, len(config.stages) + 1):  # as large as four models, and of no more use
         shutil.rmtree(str(stage_folder(config, number) / "checkpoints"), ignore_errors=True)
     RunData(config.output).release()
     return result
+
+
+def _delete_removed(trial: Trial, clips: Sequence[TrainingSample]) -> None:
+    """Delete the videos that were written from memory after `clipmill remove` had looked for them."""
+    removed = removed_clips(clip.shard for clip in clips)
+    for clip in clips:
+        if clip.key in removed:
+            made, truth, _ = _files(trial, clip)
+            made.unlink(missing_ok=True)
+            truth.unlink(missing_ok=True)
 
 
 def _write(path: Path, data: dict[str, Any]) -> None:

@@ -278,7 +278,7 @@ def _note_run(config: TrainConfig, stage: StageConfig, data: StageData) -> None:
     if config.saving.validate_every:
         tables.append(clips_to_sample(config.data, stage, data).table)
     output = output_folder(config.output)
-    if datasets := note_in_datasets((url for table in tables for url in table.urls), str(output)):
+    if datasets := note_in_datasets((url for table in tables for url in table.urls), str(output), "run"):
         with suppress(FileNotFoundError, ValueError):
             datasets += parse_record(dict, read_file(output / DATASETS), DATASETS).get("datasets", [])
         write_file(output / DATASETS, json.dumps({"datasets": sorted(set(datasets))}).encode())

@@ -204,7 +204,7 @@ def prepare(asked: Asked, folder: Path, start: Start, say: Callable[[str], None]
         )  # fmt: skip
     say("timing a few steps")
     survey = _survey(asked.train, list(places.values()), folder, start)
-    note_copy(dataset.storage, folder)  # it gets the held-out clips as files
+    note_copy(dataset.storage, folder, "study")  # it gets the held-out clips as files
     usable = frozenset(survey["usable"])
     table = corrected_clips(dataset, VIDEO_COLUMNS)
     film = dict(zip(table["clip_id"].to_pylist(), video_ids(table).to_pylist(), strict=True))

@@ -185,7 +185,7 @@ def _run(job: Callable[..., Dataset], spec: Spec, address: str | None, progress:
 
 
 def remove(dataset: Place, sources: Place | Iterable[Place], *, dry_run: bool = False) -> Deletion:
-    """Remove videos from a dataset, as `clipmill remove --yes` does. Warns of exported folders that still hold them.
+    """Remove videos from a dataset, as `clipmill remove --yes` does. Warns of exported folders that were not found.
 
     Args:
         sources: paths, URLs, file names, patterns, source ids or clip ids.
@@ -193,6 +193,7 @@ def remove(dataset: Place, sources: Place | Iterable[Place], *, dry_run: bool = 
 
     Raises:
         DatasetError: a source matches no video, or a job is writing to the dataset. Nothing is deleted then.
+            Also, after all else is done, if a copy of the footage remains.
     """
     done = remove_videos(os.fspath(dataset), _listed(sources), dry_run, lambda _: True, lambda _: None)
     if done.exports and not dry_run:

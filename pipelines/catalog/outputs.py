@@ -2,6 +2,7 @@
 
 Each writes through a claim in `.writing-KIND-NAME/`, also on a local disk. A takedown must not wait for them, so it
 revokes their claims. It first writes its journal, and they first take their claims, so one of the two sees the other.
+A trainer's folder can be anywhere, so no claim covers it. Its writer watches for a takedown, which waits for it.
 """
 
 import logging
@@ -50,12 +51,12 @@ def as_owner_of_export(storage: Storage, name: str, write: Callable[[], _T], *, 
             return write()
 
     try:
-        return _despite_removals(storage, attempt)
+        return despite_removals(storage, attempt)
     except _Taken:
         if not wait:
             raise
     log.warning("waiting for another export of %s to end", storage.url(f"shards/{name}"))
-    return _despite_removals(storage, lambda: attempt(wait=True))
+    return despite_removals(storage, lambda: attempt(wait=True))
 
 
 def as_owner_of_report(storage: Storage, name: str, write: Callable[[], None]) -> None:
@@ -70,7 +71,7 @@ def as_owner_of_report(storage: Storage, name: str, write: Callable[[], None]) -
             write()
 
     try:
-        _despite_removals(storage, attempt)
+        despite_removals(storage, attempt)
     except Revoked as error:
         log.warning("the report was left to a later command (%s)", error)
 
@@ -103,12 +104,34 @@ def removals(storage: Storage) -> list[Any]:
     return [stamps.get(REMOVAL), stamps.get("removed.jsonl")]
 
 
-def _despite_removals(storage: Storage, attempt: Callable[[], _T]) -> _T:
+class RemovalWatch:
+    """Waits for a running takedown, and then notices the next one."""
+
+    def __init__(self, storage: Storage) -> None:
+        _wait_for_removal(storage)
+        self._storage, self._before, self._checked_at = storage, removals(storage), 0.0
+
+    def check(self) -> None:
+        """Raise Revoked if a takedown has begun."""
+        with afresh():
+            now = removals(self._storage)
+        if now != self._before or now[0] is not None:
+            raise Revoked(f"{self._storage.root}: a takedown has begun")
+        self._checked_at = time.monotonic()
+
+    def check_at_intervals(self) -> None:
+        """For loops: on an object store, each check is a request."""
+        if time.monotonic() - self._checked_at >= _POLL_S:
+            self.check()
+
+
+def despite_removals(storage: Storage, attempt: Callable[[], _T]) -> _T:
+    """Call `attempt`, and again if a takedown has made it fail."""
     while True:
         before = removals(storage)
         try:
             return attempt()
-        except OSError:  # its claim is revoked, or a file that it needs is gone
+        except (OSError, DatasetError):  # its claim is revoked, or what it needs is gone or locked
             with afresh():
                 if removals(storage) == before:
                     raise

@@ -13,12 +13,12 @@ import logging
 import os
 import threading
 from collections.abc import Callable, Collection, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 from curation.storage.attempts import lost_files, revoke_runs
 from curation.storage.store_cache import afresh, as_listed
 from pipelines import hooks
-from pipelines.catalog.dataset import Dataset, check_is_dataset
+from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.migrations.run import migrate, needs_migration, stored_format
 from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.catalog.tables.locks import UNWRITABLE, Busy, exclusive, tables_locked
@@ -105,6 +105,18 @@ def open_for_reading(dataset: Dataset, *, settled: bool = False) -> None:
         _finish_choices(dataset)
     if settled and not is_own:
         check_finished(dataset)
+
+
+def finish_interrupted_removal(dataset: Dataset) -> None:
+    """For servers, which must not go on showing the video. They serve the dataset also if this cannot be done."""
+    if dataset.storage.uri in _open.tables | _open.choices | _open.recovering:
+        return
+    try:
+        if dataset.storage.exists(REMOVAL):
+            with suppress(Busy), transaction(dataset, tables=True, resumes=[JOB, MERGE]):
+                pass
+    except (DatasetError, OSError) as error:
+        log.warning("an interrupted takedown is not complete: %s", error)
 
 
 def undo_late_deletions(dataset: Dataset) -> None:

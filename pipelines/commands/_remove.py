@@ -12,7 +12,7 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words.formatting import clip_count, clock, count, size
 from pipelines.changes.removal.plan import Deletion, Trace
 from pipelines.changes.removal.prune import prune_clips
-from pipelines.changes.removal.remove import remove_videos
+from pipelines.changes.removal.remove import Incomplete, remove_videos
 from pipelines.commands._on_cluster import in_parts, on_address
 from pipelines.commands.decide import plainly
 
@@ -38,16 +38,21 @@ def remove_command(dataset: str, sources: tuple[str, ...], yes: bool, dry_run: b
 
     The video is also removed from the parts of a merged dataset, and from the datasets that were merged from DATASET.
     """
-    with in_parts(address):
-        done = remove_videos(dataset, sources, dry_run, partial(_ask, _removal_lines, yes, dry_run), _show)
+    try:
+        with in_parts(address):
+            done = remove_videos(dataset, sources, dry_run, partial(_ask, _removal_lines, yes, dry_run), _show)
+    except Incomplete as error:
+        _show("")
+        click.echo(f"error: {error}", err=True)
+        sys.exit(1)
     _show("")
     if not dry_run:
         if not done.done_before:
             click.echo(f"removed {_videos(done)} and {clip_count(done.clips)}")
         if -1 in (*done.parts.values(), *done.merged.values()):
             click.echo("warning: run this again when the datasets that were not found are back", err=True)
-        if done.exports:
-            click.echo("warning: check the exported folders above: export to them again, or delete them", err=True)
+        if -1 in done.exports.values():
+            click.echo("warning: if a folder that was not found has moved, export to it again, or delete it", err=True)
 
 
 @click.command("prune")
@@ -85,7 +90,7 @@ def _removal_lines(plan: Deletion) -> list[str]:
     lines += [f"  {uri}: {clip_count(n)}" for uri, n in list(plan.similar.items())[:_LISTED]]
     lines += [f"  and {count(len(plan.similar) - _LISTED)} more"] * (len(plan.similar) > _LISTED)
     if plan.similar:
-        lines.append("The next decision may keep those that are now dropped as copies. Name them too to remove them.")
+        lines.append("Certain copies that are dropped stay dropped. Name these videos too to delete them.")
     if plan.namesakes:
         lines += [
             "Other videos that had the same path, which are not removed:",

@@ -22,6 +22,7 @@ from pipelines.inputs.uploads import delete_uploads
 NAME = "removed.jsonl"
 _MERGED = {"merged": "keep this line: a Clipmill that stops at it is too old to remove videos from the parts too"}
 """The first line in a merged dataset. Earlier releases take it for damaged, and refuse `remove`."""
+_LISTS = ("clip_ids", "aliases", "copies")
 COLUMNS = ["status", *VIDEO_COLUMNS, *FILE_COLUMNS]
 """The columns of `sources/` that `is_removed` reads."""
 
@@ -30,12 +31,14 @@ class Removed(NamedTuple):
     """One name of a removed video. `clip_ids` are kept to find the video in exported folders later.
 
     `aliases` recognise it whatever spans are taken of it: its content hash, and its file's size and checksum.
+    `copies` are the clips of other videos that have the same footage.
     """
 
     source_uri: str
     source_id: str | None = None
     clip_ids: tuple[str, ...] = ()
     aliases: tuple[str, ...] = ()
+    copies: tuple[str, ...] = ()
 
 
 def read_removed(storage: Storage) -> list[Removed]:
@@ -55,8 +58,7 @@ def read_removed(storage: Storage) -> list[Removed]:
 
 
 def _entry(data: Any) -> Removed:
-    clip_ids, aliases = (tuple(data.get(key, ())) for key in ("clip_ids", "aliases"))
-    entry = Removed(data["source_uri"], data.get("source_id"), clip_ids, aliases)
+    entry = Removed(data["source_uri"], data.get("source_id"), *(tuple(data.get(key, ())) for key in _LISTS))
     if not isinstance(entry.source_uri, str):
         raise TypeError
     return entry
@@ -71,8 +73,8 @@ def _write(storage: Storage, removed: Iterable[Removed]) -> None:
     entries: dict[tuple[str, str | None], Removed] = {}
     for each in removed:
         known = entries.get(each[:2], each)
-        clip_ids, aliases = sorted({*known.clip_ids, *each.clip_ids}), sorted({*known.aliases, *each.aliases})
-        entries[each[:2]] = each._replace(clip_ids=tuple(clip_ids), aliases=tuple(aliases))
+        lists = (tuple(sorted({*getattr(known, key), *getattr(each, key)})) for key in _LISTS)
+        entries[each[:2]] = Removed(each.source_uri, each.source_id, *lists)
     lines = [_MERGED] if storage.exists(PARTS) else []
     lines += [each._asdict() for each in entries.values()]
     storage.write(NAME, "".join(json.dumps(each) + "\n" for each in lines).encode())

@@ -1,6 +1,7 @@
 """The service as one application: interface, pages, dashboard, and who is let in."""
 
 import logging
+import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
@@ -16,6 +17,8 @@ from starlette.routing import BaseRoute, Match, Route
 from starlette.types import Receive, Scope, Send
 
 from curation.url_secrets import public
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.transaction import finish_interrupted_removal
 from pipelines.dashboard.common.proxy import PublicUrl, answer_only_at
 from pipelines.service.auth.gate import Failures, Gate, refusal
 from pipelines.service.auth.ownership import Ownership
@@ -67,6 +70,7 @@ def create_app(
     @asynccontextmanager
     async def lifespan(app: FastAPI) -> AsyncIterator[None]:
         end: Callable[[], None] = jobs.keep_going()
+        threading.Thread(target=_finish_takedowns, args=(jobs,), name="takedowns", daemon=True).start()
         try:
             yield
         finally:
@@ -127,6 +131,13 @@ def _attach_dashboard(app: FastAPI, jobs: Jobs, root_path: str) -> None:
         run_controls=partial(run_controls, jobs),
         queue=jobs,
     )
+
+
+def _finish_takedowns(jobs: Jobs) -> None:
+    """Finish those that the end of the last service has interrupted."""
+    for job in jobs.list():
+        if job.record.kind == "job":
+            finish_interrupted_removal(Dataset(jobs.storage(job.record.id).root))
 
 
 class _Nothing:

@@ -10,6 +10,7 @@ from curation.storage.attempts import PREFIX, SPARES, TASKS, is_fenced, revoke_r
 from curation.storage.locks import owned
 from curation.storage.storage import DESKTOP_FILES, Storage
 from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.tables.locks import Busy
 
 BYTE_ORDER_MARK = "\ufeff"
 _PARTIAL = ".partial-"  # in the folder itself: trainers take every file beside the clips for a clip
@@ -67,11 +68,15 @@ class Destination:
         texts = self.storage.each(self.text, [f"{clip}.txt" for clip in clips])
         return {clip: text for clip, text in zip(clips, texts, strict=True) if text is not None}
 
+    def is_locked(self) -> bool:
+        """Whether an export is writing to the folder, or was killed while it did."""
+        return self.storage.exists(_LOCK) or self.storage.exists(locks.NAME)
+
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Create the folder, keep other exports out of it, and delete the leftovers of a killed one.
 
-        Raises DatasetError if another export is writing to the folder.
+        Raises Busy if another export is writing to the folder.
         """
         with ExitStack() as held:
             if self.storage.is_local:
@@ -82,7 +87,7 @@ class Destination:
                 # With `is_current`, a lost lease fails the next write instead of ending the process.
                 held.enter_context(owned(self.storage, _LOCK, is_current=lambda: True))
             except (BlockingIOError, locks.Held):
-                raise DatasetError(f"another export is writing to {self}: wait for it, or stop it") from None
+                raise Busy(f"another export is writing to {self}: wait for it, or stop it") from None
             for path in self.path.glob(f"{_PARTIAL}*") if self.storage.is_local else ():
                 self.storage.remove(path.name)
             revoke_runs(self.storage, TASKS)

@@ -6,6 +6,7 @@ The folder is passed on, so its record has hashes in place of paths. A dataset n
 import hashlib
 import json
 import os
+import re
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -18,11 +19,15 @@ from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.identity import ID_FILE, dataset_id
 from pipelines.choices.footage.former_clips import former_ids_among
 from pipelines.choices.footage.layouts import videos_of
+from pipelines.trainers._caches import BUCKET, cached_stem, written_files
 from pipelines.trainers._destination import Destination
 
 Files = Mapping[str, Mapping[str, str]]
 """As `Record.files`."""
 _PLACES = "exports/.places"
+_WRITTEN = re.compile(rf"(?:{BUCKET}(?:-masks)?/|\.partial-)(?P<stem>[^/.]+)\.(?:mp4|txt|png)")
+_STEM = re.compile(r"(?P<clip>[^-_]+)(-crop\w+)?(-\d{4,}(-even|-silent|-mute|-\d+fps|-mask[0-9a-f]+)*)?")
+"""As in `Planned.files`."""
 
 
 def clip_id_of(name: str) -> str:
@@ -30,15 +35,24 @@ def clip_id_of(name: str) -> str:
     return name.partition("/")[2].partition("-")[0].partition(".")[0]
 
 
+def written_clip(path: str) -> str:
+    """Return the clip of a video, caption, mask or cache that is named as an export names them; else ""."""
+    written = _WRITTEN.fullmatch(path)
+    stem = _STEM.fullmatch(written["stem"] if written else cached_stem(path))
+    return stem["clip"] if stem else ""
+
+
 class Owner:
     """A dataset that exports into a folder."""
 
     def __init__(self, dataset: Dataset) -> None:
-        place = dataset.storage.url()
-        self._dataset, self._id, self._place = dataset, _hashed(dataset_id(dataset)), _hashed(place)
+        self._dataset, self._id, self._place = dataset, _hashed(dataset_id(dataset)), _hashed(dataset.storage.url())
         self._removed = removed_clips(dataset)
+
+    def note_place(self) -> None:
+        """Note in the dataset which place its stamps stand for."""
         with suppress(OSError):  # a read-only dataset can be exported
-            dataset.storage.write(f"{_PLACES}/{self._place}", os.fsencode(place))
+            self._dataset.storage.write(f"{_PLACES}/{self._place}", os.fsencode(self._dataset.storage.url()))
 
     def stamp(self, source_uri: str) -> dict[str, str]:
         """Return what the folder's record says about the origin of a file from this video."""
@@ -58,12 +72,16 @@ class Owner:
         candidates = ((key, its) for (key, place), its in by_dataset.items() if (key, place) not in copies)
         return found.union(*(its for key, its in candidates if self._is_this(key, its, source_uris)))
 
-    def delete_removed(self, out: Destination, folders: Collection[str]) -> None:
+    def delete_removed(self, out: Destination) -> None:
         """Delete what is left of removed videos, such as a caption that a person has changed."""
-        for folder in folders if self._removed else ():
-            for name in (f"{folder}/{name}" for name in out.storage.list(folder)):
-                if clip_id_of(name) in self._removed:
-                    out.remove(name)
+        for path in written_files(out.storage) if self._removed else ():
+            if written_clip(path) in self._removed:
+                out.remove(path)
+
+    def is_of_another_copy(self, files: Files) -> bool:
+        """Return whether all these files were exported by another copy of this dataset, which is still there."""
+        exporters = {(file["dataset"], file.get("place", "")) for file in files.values()}
+        return bool(exporters) and all(key == self._id and self._is_copy(place, exporters) for key, place in exporters)
 
     def _is_copy(self, place: str, exporters: Collection[tuple[str, str]]) -> bool:
         """Whether the dataset that has exported from there with this one's id is another. Else this one has moved."""

@@ -6,15 +6,16 @@ import shlex
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 
 from curation.clips.clip import Stretch
+from curation.dataset.copies import note_copy
 from curation.dataset.made_from import digest, made_from
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.migrations.trainer_folders import FIXED
+from pipelines.catalog.outputs import RemovalWatch, despite_removals
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.split import TRAIN
 from pipelines.trainers._destination import Destination
@@ -28,7 +29,6 @@ from pipelines.trainers._template import OF_MODEL, Template
 from pipelines.trainers.captions import captioner, generated_kind
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.lengths import Lengths
-from pipelines.trainers.locations import remember
 from pipelines.trainers.plan import ExportPlan, Fixed, FixedFile, NothingKept, plan
 from pipelines.trainers.sizes import Size
 from pipelines.trainers.target import MODELS, Model, Trainer
@@ -151,19 +151,30 @@ def _check_same_split(found: ExportPlan, record: Record, folder: Path | str) -> 
 
 
 def export_for(
-    dataset: Dataset, order: Order, folder: Path | str, show: Callable[[int, int], None] = lambda *_: None
+    dataset: Dataset,
+    order: Order,
+    folder: Path | str,
+    show: Callable[[int, int], None] = lambda *_: None,
+    planned: ExportPlan | None = None,
 ) -> tuple[ExportPlan, Written]:
-    """Write the export into a folder or URL. Raises what `preview` and `write` raise."""
-    planned = preview(dataset, order, folder)
-    return planned, export_plan(dataset, order, planned, folder, show)
+    """Write the export into a folder or URL. Raises what `preview` and `write` raise.
 
+    A takedown stops it. It then waits for that, and plans its work again.
 
-def export_plan(
-    dataset: Dataset, order: Order, planned: ExportPlan, folder: Path | str, show: Callable[[int, int], None]
-) -> Written:
-    """Write what `preview` has planned for this order and folder. Raises what `write` raises."""
-    remember(dataset, folder)
-    return write(planned, dataset, _trainer(order), folder, show)
+    Args:
+        planned: what `preview` gave for this order and folder. It is used unless the dataset's clips have changed.
+    """
+    storage = dataset.storage
+
+    def attempt() -> tuple[ExportPlan, Written]:
+        watch = RemovalWatch(storage)
+        found = planned
+        if found is None or found.made_from["clips"] != made_from(storage, order.decision)["clips"]:
+            found = preview(dataset, order, folder)
+        note_copy(storage, folder, "export")
+        return found, write(found, dataset, _trainer(order), folder, show, watch)
+
+    return despite_removals(storage, attempt)
 
 
 def model_of(order: Order) -> Model | None:
@@ -201,8 +212,7 @@ def _trainer(order: Order) -> Trainer:
     if trainer.batch_size is None:
         names = ", ".join(name for name, each in TRAINERS.items() if each.batch_size)
         raise DatasetError(f"--batch-size is only for {names}; set it in the configuration of {trainer.name}")
-    configure: Callable[..., Mapping[str, str]] = trainer.configure
-    return replace(trainer, batch_size=order.batch_size, configure=partial(configure, batch_size=order.batch_size))
+    return trainer.at_batch_size(order.batch_size)
 
 
 def _template(order: Order, model: Model | None) -> Template | None:

@@ -4,7 +4,8 @@ import json
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -174,6 +175,11 @@ class Trainer:
     """Drops or repeats the clips of a bucket that does not fill a batch, so its clips share sizes where they can."""
     reads_masks: bool = False
     """Leaves the pixels under a video's mask image out of the loss. Other trainers get no clip that has a mask."""
+
+    def at_batch_size(self, batch_size: int) -> "Trainer":
+        """Only for a trainer that has one."""
+        configure: Callable[..., Mapping[str, str]] = self.configure
+        return replace(self, batch_size=batch_size, configure=partial(configure, batch_size=batch_size))
 
     def audio(self, model: Model | None) -> Audio:
         """What becomes of the clips' audio."""

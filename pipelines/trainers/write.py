@@ -14,7 +14,6 @@ such a file, nor is a caption that a person has changed: see `_folder_edits.py`.
 import csv
 import io
 import json
-import re
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -32,9 +31,11 @@ from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.migrations.trainer_folders import FIXED, migrated_folder
+from pipelines.catalog.outputs import RemovalWatch
 from pipelines.catalog.tables.media import stored_media
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.export.limits import rendering_limits
+from pipelines.trainers._caches import cached_stem, listings, unnamed_caches, written_files
 from pipelines.trainers._destination import Destination
 from pipelines.trainers._folder_edits import (
     LEAVING,
@@ -56,8 +57,7 @@ from workers.rendering import rendered
 from workers.tasks import each, threads
 from workers.watchdog import Limits
 
-_RECORD = ".clipmill.json"
-_CACHES = ("cache", ".precomputed")
+RECORD = ".clipmill.json"
 
 
 @dataclass
@@ -78,6 +78,8 @@ class Record:
     lengths: list[int] = field(default_factory=list)
     """Those that its pieces were chosen from."""
     split: str = ""
+    batch_size: int | None = None
+    """That the trainer's own files were written for."""
     made_from: dict[str, str] = field(default_factory=dict)
     """Of the last export, once that is finished: see `curation.dataset.made_from`."""
 
@@ -128,13 +130,13 @@ def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Reco
         OSError: it cannot be read.
     """
     out, there = Destination(folder), None
-    if (text := out.text(_RECORD)) is not None:
+    if (text := out.text(RECORD)) is not None:
         try:
-            there = parse_record(Record, text, _RECORD, key="version")
+            there = parse_record(Record, text, RECORD, key="version")
             if there.sizing:
                 Sizing.parse(there.sizing)
         except (ValueError, NewerFormat):
-            raise DatasetError(f"{folder}/{_RECORD} is damaged, or of a later version: use a new folder") from None
+            raise DatasetError(f"{folder}/{RECORD} is damaged, or of a later version: use a new folder") from None
     if there is None:
         if other := out.entries():
             some = ", ".join(other[:3]) + " ..." * (len(other) > 3)
@@ -152,8 +154,12 @@ def write(
     trainer: Trainer,
     folder: Path | str,
     show: Callable[[int, int], None] = lambda *_: None,
+    watch: RemovalWatch | None = None,
 ) -> Written:
     """Bring the folder up to the plan. `show` is told how many clips of how many are done; what it raises ends it.
+
+    Args:
+        watch: one that is older than the plan, whose clips a takedown may delete or move.
 
     Raises:
         DatasetError: as `open_folder`, or another export is writing to the folder.
@@ -162,8 +168,10 @@ def write(
     model = plan.model.name if plan.model else None
     open_folder(folder, trainer, model)  # nothing is created or deleted in a folder that is not this export's
     out = Destination(folder)
+    watch = watch or RemovalWatch(dataset.storage)
     with out.locked():
-        return _write(plan, dataset, trainer, out, open_folder(folder, trainer, model), show)
+        watch.check()
+        return _write(plan, dataset, trainer, out, open_folder(folder, trainer, model), show, watch)
 
 
 def _write(
@@ -173,13 +181,15 @@ def _write(
     out: Destination,
     record: Record,
     show: Callable[[int, int], None],
+    watch: RemovalWatch,
 ) -> Written:
     pieces = PieceCaptions(plan, record.files)
     pieces.load()  # so that an export without its captioner fails before it encodes anything
     record.split, record.made_from = plan.split, {}
     record.sizing = str(plan.sizing or "")
-    record.lengths = list(plan.lengths)
+    record.lengths, record.batch_size = list(plan.lengths), trainer.batch_size
     owner, done = Owner(dataset), Written(left_out=list(plan.left_out))
+    owner.note_place()
     before = dict(record.files)
     remove_byte_order_marks(out, before)
     inherited = inherited_captions(out, before, plan)
@@ -210,6 +220,8 @@ def _write(
             if failed is not None:
                 done.left_out.append(failed)
             show(number, len(plan.clips))
+            watch.check_at_intervals()
+    watch.check()  # a clip that could not be read may only have moved to another tar
     present = wanted.keys() & out.clips(bucket.name for bucket in plan.buckets())
     for name in wanted.keys() - present:
         del record.files[name]
@@ -217,6 +229,7 @@ def _write(
     for progress in pieces.write(out, record.files):
         _save(out, record)
         show(*progress)
+        watch.check_at_intervals()
     texts, done.uncaptioned = pieces.composed(record.files)
 
     def caption(name: str) -> bool:
@@ -229,7 +242,7 @@ def _write(
     done.captions_restored = sum("caption" in record.files[name] and out.text(f"{name}.txt") is None for name in here)
     done.captions_kept = out.storage.each(caption, present).count(False)
     unchanged = {name for name in here if before.get(name, {}).get("caption") == record.files[name].get("caption")}
-    _delete_cached(out, leaving | plan.deleted.keys() | (present - unchanged))
+    _delete_cached(out, trainer, leaving | plan.deleted.keys(), present - unchanged)
     _save(out, record)
     in_use = {(clip_id_of(name), text) for name, text in out.captions(sorted(present)).items()}
     done.removed = len(leaving.intersection(out.clips({name.partition("/")[0] for name in leaving})))
@@ -240,7 +253,7 @@ def _write(
     unused = unused_captions(out, before, plan)
     for name in set(unused) - record.files.keys():
         _remove(out, name, {}, in_use)
-    owner.delete_removed(out, out.storage.folders(""))
+    owner.delete_removed(out)
     done.captions_unused = [f"{name}.txt" for name in out.captions(sorted({*leaving, *unused} - record.files.keys()))]
     done.of_others = len(record.files.keys() - planned.keys())
     _configure(out, record, trainer, plan, done)
@@ -274,7 +287,7 @@ def _write_task(
 ) -> LeftOut | None:
     """`_write_clip` on any node of a cluster."""
     out = Destination(folder)
-    if out.storage.is_local and not out.storage.exists(_RECORD):
+    if out.storage.is_local and not out.storage.exists(RECORD):
         raise DatasetError(f"{folder} is not shared by all nodes: export to shared storage or a URL, or omit --address")
     return _write_clip(clip, plan, Dataset(root), trainer, out, limits, here)
 
@@ -327,13 +340,14 @@ def _remove(out: Destination, name: str, file: Mapping[str, str], in_use: set[tu
         out.remove(f"{name}.txt")
 
 
-def _delete_cached(out: Destination, names: set[str]) -> None:
+def _delete_cached(out: Destination, trainer: Trainer, leaving: set[str], changed: set[str]) -> None:
     """Delete what a trainer has encoded of these files. musubi-tuner and LTX train on their caches alone."""
-    stems = {name.partition("/")[2] for name in names}
-    for folder in _CACHES if stems else ():
-        for path in out.storage.files_below(folder):
-            if re.split("[_.]", path.rpartition("/")[2])[0] in stems:
-                out.remove(path)
+    stems = {name.partition("/")[2] for name in leaving | changed}
+    paths = written_files(out.storage) if stems else []
+    named = [path for path in paths if cached_stem(path) in stems]
+    with_videos = leaving.intersection(path.removesuffix(".mp4") for path in paths)
+    for path in [*unnamed_caches(trainer.name, paths, with_videos), *listings(paths), *named]:
+        out.remove(path)
 
 
 def _configure(out: Destination, record: Record, trainer: Trainer, plan: ExportPlan, done: Written) -> None:
@@ -368,4 +382,4 @@ def _write_left_out(out: Destination, left_out: list[LeftOut], inputs: JobInputs
 
 
 def _save(out: Destination, record: Record) -> None:
-    out.put(_RECORD, json.dumps(public(vars(record)), indent=0, ensure_ascii=False))
+    out.put(RECORD, json.dumps(public(vars(record)), indent=0, ensure_ascii=False))

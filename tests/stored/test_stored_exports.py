@@ -149,14 +149,14 @@ def test_header_crops_stay_chosen_when_the_shards_change(place: Path) -> None:
     assert header_crops() == before
 
 
-def test_a_takedown_clears_the_shards_and_the_datasets_own_trainer_folder(place: Path) -> None:
+def test_a_takedown_clears_the_shards_and_the_trainers_folders(place: Path) -> None:
     def exported_captions() -> list[set[str]]:
         samples = [of_shards(place / "plain/shards/default"), of_trainer_folder(place / "plain/exports")]
-        return [captions(each) for each in samples]
+        outside = of_trainer_folder(place / "train-set") | of_trainer_folder(place / "validation-set")
+        return [captions(each) for each in (*samples, outside)]
 
-    for name in ("train-set", "validation-set"):
-        shutil.rmtree(place / name)
     before = exported_captions()
     run("remove", place / "plain", "rotated.mp4", "--yes")
     lost = [old - new for old, new in zip(before, exported_captions(), strict=True)]
-    assert lost == [{"a texture, rotated"}] * 2
+    assert [len(each) for each in lost] == [1, 1, 1]
+    assert all("a texture, rotated" in each.pop() for each in lost)

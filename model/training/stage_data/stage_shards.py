@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 
 from curation.plural import in_agreement
+from curation.runs.files import CLIPS
 from model.data._splits import held_out_folders
 from model.data.origins import removed_clips
 from model.data.overlap import of_held_out_videos, on_validation_side
@@ -26,7 +27,6 @@ HELD_OUT = "data.held_out"
 """The setting of a checkpoint that says which clips were left out."""
 VALIDATION_SIDE = "data.validation_side"
 """The same for `OpenSet.validation_side`. A stage that left out none of these has none."""
-_CLIPS = "clips.txt"
 
 
 @dataclass(frozen=True)
@@ -123,8 +123,8 @@ class StageShards:
 
     def note_clips(self, folder: Folder) -> None:
         """List the clips in the stage's folder, unless that would read indexes which a summary spares."""
-        if all(each.table.holds_indexes for each in self._all) and not is_there(folder / _CLIPS):
-            write_file(folder / _CLIPS, "".join(f"{line}\n" for line in self._lines()).encode())
+        if all(each.table.holds_indexes for each in self._all) and not is_there(folder / CLIPS):
+            write_file(folder / CLIPS, "".join(f"{line}\n" for line in self._lines()).encode())
 
     def _lines(self) -> Iterator[str]:
         for each in self._all:
@@ -135,16 +135,16 @@ class StageShards:
     def _lost_only_removed(self, fingerprint: str, folder: Folder) -> bool:
         """Without the list of the stage's clips, only their number can be compared."""
         removed = removed_clips(url for each in self._all for url in each.table.urls)
-        if not is_there(folder / _CLIPS):
+        if not is_there(folder / CLIPS):
             before = sum(int(part.split()[0]) for part in fingerprint.split(" and "))
             return 0 < before - sum(len(each.table) for each in self._all) <= len(removed)
-        then, now = set(read_file(folder / _CLIPS).decode().splitlines()), set(self._lines())
+        then, now = set(read_file(folder / CLIPS).decode().splitlines()), set(self._lines())
         return now < then and all(line.rpartition(" ")[0] in removed for line in then - now)
 
 
 def forget_clips(folder: Folder) -> None:
     """Delete the list of a stage's clips, which it writes again when it resumes."""
-    remove_files(folder, [_CLIPS])
+    remove_files(folder, [CLIPS])
 
 
 def _left_out(samples: np.ndarray) -> str:

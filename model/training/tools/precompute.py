@@ -329,7 +329,7 @@ def _claim(folder: Path, stage: StageConfig, data: StageData) -> None:
     partial.write_text(json.dumps(now, indent=1) + "\n")
     partial.replace(folder / LATENTS_NOTE)
     for dataset in now["datasets"]:
-        note_copy(Storage(dataset), folder)
+        note_copy(Storage(dataset), folder, "latents")
 
 
 def _add(tar: tarfile.TarFile, key: str, latents: bytes, meta: dict[str, Any], caption: bytes) -> None:

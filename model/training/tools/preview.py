@@ -60,7 +60,7 @@ def preview(config: TrainConfig, output: Path, *, samples: int) -> Path:
             previous = model
     page = jinja2.Template((files("model") / "training/tools/preview.html.j2").read_text("utf-8"), autoescape=True)
     output.parent.mkdir(parents=True, exist_ok=True)
-    note_in_datasets((card["sample"].shard for each in stages for card in each["samples"]), str(output))
+    note_in_datasets((card["sample"].shard for each in stages for card in each["samples"]), str(output), "preview")
     output.write_text(page.render(stages=stages, family=config.model.family), encoding="utf-8")
     return output
 

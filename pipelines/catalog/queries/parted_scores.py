@@ -154,6 +154,7 @@ class PartedScores(Scores):
             self._database.connection()  # later, it would have the videos that the job commits meanwhile
         self._open_parts(corrections_stamp)
         self.sets, self.joined_parts = partial(read_set, dataset, edits=edits), joined_parts(self.clip_files)
+        self.tagged = edits.tagged
         self._count(self._parts[0].schema, len(self._parts))
 
     def _open_parts(self, corrections_stamp: tuple[Any, ...]) -> None:

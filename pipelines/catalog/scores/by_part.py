@@ -67,6 +67,7 @@ class Scores(ABC):
         known: the scores that statistics describe.
         filterable: every score and column that a rule can name.
         sets: gives the clip ids of a set, by its name. It raises RulesError.
+        tagged: gives those with a tag, without reading anything.
         joined_parts: the stored rows that a join has taken out, each after the id of the clip that has its frames.
         part_starts: the place of each part's first clip, and the number of clips.
         results: what is kept of earlier queries on all these clips.
@@ -84,6 +85,7 @@ class Scores(ABC):
     known: tuple[Score, ...]
     filterable: tuple[Score, ...]
     sets: Callable[[str], pa.Array]
+    tagged: Callable[[str], pa.Array]
     joined_parts: Sequence[tuple[str, dict[str, Any]]]
     part_starts: list[int]
     clip_schema: pa.Schema

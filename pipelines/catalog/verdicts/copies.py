@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.rules.sampling_rules import COPIES, SPLIT
 from curation.scorers.duplicates.fingerprint_format import COPY, COPY_MATCH, SAME, SIZE, STILL
 from pipelines.catalog.scores.by_part import Scores, clips_where, stored_rows
 from pipelines.catalog.scores.clip_ids import places_of_ids, with_ids
@@ -103,6 +104,9 @@ def _merits_in(part: PartScores, wanted: ClipSet, crop: bool) -> Merits:
 
 # ----------------------------------------------------------------------------------------------------------------------
 
+COPY_OF_REMOVED = "copy-of-removed"
+"""The tag of the dropped copies of a removed video. They are worse copies wherever a rule is `DEDUPLICATING`."""
+DEDUPLICATING = frozenset({COPIES, SPLIT, "near_duplicate"})
 _SAME_IMAGE = 0.98
 _SAME_CHANGE = 0.9
 """Cosines of the whole fingerprints, and of their parts for change. Chosen on training videos, between their rescaled

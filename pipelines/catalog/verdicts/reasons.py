@@ -36,7 +36,7 @@ from pipelines.catalog.scores.score_columns import is_absent
 from pipelines.catalog.scores.score_table import high_column, listed_ids, low_column
 from pipelines.catalog.verdicts import balance as _balance
 from pipelines.catalog.verdicts import split as _split
-from pipelines.catalog.verdicts.copies import Contest, contest_of, worse_copies
+from pipelines.catalog.verdicts.copies import COPY_OF_REMOVED, DEDUPLICATING, Contest, contest_of, worse_copies
 
 _T = TypeVar("_T")
 KEPT_BY_HAND, DROPPED_BY_HAND = "kept by hand", "dropped by hand"
@@ -290,7 +290,7 @@ def remembered(scores: Scores, question: str, bounds: Sequence[Bound], answer: C
     """The answer, kept for the latest bounds: a page or a report asks several questions about the same ones."""
     if any(bound.within is not None or bound.rule.score == FOUND.name for bound in bounds):
         return answer()  # a set of clips can change under its name
-    return latest_answer(scores, question, tuple(bounds), answer)
+    return latest_answer(scores, question, (*bounds, digest_of(scores.tagged(COPY_OF_REMOVED))), answer)
 
 
 def latest_answer(scores: Scores, question: Hashable, key: Hashable, answer: Callable[[], _T]) -> _T:
@@ -308,7 +308,8 @@ def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> l
     """Text, filter and clips of the reasons that look at what `found` leaves."""
     of = {bound.rule.score: bound for bound in bounds}
     pruned = pruned_clips(scores)
-    if not (pruned or of.keys() & {COPIES, BALANCE, SPLIT}):
+    tagged = scores.tagged(COPY_OF_REMOVED) if of.keys() & DEDUPLICATING else ()
+    if not (pruned or len(tagged) or of.keys() & {COPIES, BALANCE, SPLIT}):
         return []
     within = None if not bounds or bounds[0].within is None else as_set(scores, bounds[0].within)
     passing = _passing(scores, found)
@@ -323,12 +324,15 @@ def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> l
 
     gone = pruned - manual
     leaks = _leaks(scores, bounds)
+    worse = ClipSet(scores.clips)
     if COPIES in of:
         competing = _competing(scores, bounds)
         worse = worse_copies(scores, competing, of[COPIES].crop)
         if leaks:  # a copy that the split drops must not displace the one in training
             worse = (worse & leaks) | worse_copies(scores, competing - leaks, of[COPIES].crop)
-        drop(f"{COPIES} worse", COPIES, worse - manual)
+    if len(tagged):
+        worse |= with_ids(scores, tagged)
+    drop(f"{COPIES} worse", COPIES, worse - manual)
     drop(f"{SPLIT} duplicate", SPLIT, leaks)
     if BALANCE in of and (balance := of[BALANCE].rule.balance):
         drawn = passing if within is None else passing & within

@@ -5,16 +5,23 @@ from functools import cached_property
 from typing import NamedTuple
 
 from pipelines.catalog.dataset import Dataset
+from pipelines.changes.removal._noted import Noted, find_noted
 from pipelines.changes.removal.media import Show
 from pipelines.inputs.removed import Removed
 
 
 class Trace(NamedTuple):
-    """A file or folder that holds something of a video, what that is, and whether a takedown leaves it there."""
+    """A file or folder that holds something of a video, and what that is.
+
+    Attributes:
+        remains: a takedown leaves it there.
+        fails: that is, or may be, a copy of the footage, so the takedown is incomplete.
+    """
 
     place: str
     what: str
     remains: bool = False
+    fails: bool = False
 
 
 @dataclass
@@ -37,6 +44,10 @@ class Takedown:
     report: str | None = None
     show: Show = lambda step: None
     failures: list[str] = field(default_factory=list)
+
+    @cached_property
+    def noted(self) -> Noted:
+        return find_noted(self.dataset.storage)
 
     @cached_property
     def clip_ids(self) -> set[str]:

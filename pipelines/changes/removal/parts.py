@@ -1,6 +1,7 @@
 """What a removal from a merged dataset has to do with its parts."""
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from functools import partial
 
 import pyarrow as pa
@@ -13,7 +14,10 @@ from curation.dataset.segment import PRUNED
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.change import Change, Complete, FileContents, unchanged
 from pipelines.catalog.tables.unfinished import REMOVAL
-from pipelines.inputs.removed import COLUMNS, Removed, is_removed
+from pipelines.changes.removal._copies import find_copies
+from pipelines.changes.removal._takedown import Takedown
+from pipelines.errors import Refused
+from pipelines.inputs.removed import COLUMNS, Removed, identities, is_removed, read_removed
 from pipelines.store.commit import compact
 from pipelines.store.dependents import Dependent, media_in_use, register
 from pipelines.store.small_sources import LOCATION_COLUMNS, with_new_locations
@@ -32,7 +36,7 @@ def parts_holding(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, list
             part = Dataset(place)
             if not part.storage.exists("job.yaml"):
                 found[place] = None
-            elif (uris := uris_of(part, videos)) or part.storage.exists(JOURNAL) or parts_holding(part, videos):
+            elif (uris := uris_to_clear(part, videos)) or part.storage.exists(JOURNAL) or parts_holding(part, videos):
                 found[place] = uris
         except (OSError, ValueError, ImportError):  # the removal from the other datasets must not depend on it
             found[place] = None
@@ -43,6 +47,18 @@ def uris_of(dataset: Dataset, videos: Sequence[Removed]) -> list[str]:
     """Under which names a dataset has the videos that another one removes."""
     tables = dataset.source_parts(COLUMNS) if videos else ()
     return [uri for table in tables for uri in table.filter(is_removed(table, videos))["source_uri"].to_pylist()]
+
+
+def uris_to_clear(dataset: Dataset, videos: Sequence[Removed]) -> list[str]:
+    """`uris_of`, or the names under which it has removed them before, if that has left copies of their clips."""
+    if uris := uris_of(dataset, videos):
+        return uris
+    known = identities(videos)
+    with suppress(Refused):  # its own next job reports a damaged list
+        earlier = [each for each in read_removed(dataset.storage) if identities([each]) & known]
+        if earlier and any(trace.fails or not trace.remains for trace in find_copies(Takedown(dataset, earlier, {}))):
+            return [each.source_uri for each in earlier]
+    return []
 
 
 def stranded_clips(part: Dataset, dependent: Dependent, tars: Collection[str], videos: Sequence[Removed]) -> set[str]:

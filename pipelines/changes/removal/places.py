@@ -20,7 +20,7 @@ from pipelines.catalog.rows.journal import forget
 from pipelines.catalog.tables.change import Change, Complete, unchanged
 from pipelines.catalog.tables.commit import finish_compaction
 from pipelines.catalog.transaction import transaction
-from pipelines.changes.removal import _copies, decisions, shards
+from pipelines.changes.removal import _copies, _other_videos, decisions, shards
 from pipelines.changes.removal._takedown import Takedown, Trace
 from pipelines.changes.removal._versions import purge_versions
 from pipelines.changes.removal.media import moving_out, show_written
@@ -196,18 +196,15 @@ def _find_names(takedown: Takedown) -> Iterator[Trace]:
 
 _PLACES = (
     _Place(_find_inputs, _clear_uploads),
+    _Place(_other_videos.find_kept_copies, _other_videos.tag_dropped_copies),
     _Place(_own("decisions sets", "its verdicts"), _clear_decisions),
     _Place(_own("shards versions", "its exported clips and captions"), _clear_shards),
     _Place(_own("edits", "its edited captions, tags and corrections"), _clear_edits),
     _Place(_own("media clips sources", "its clips, thumbnails, captions and scores"), _clear_tables),
     _Place(_own("cache/search", "its embeddings"), _clear_index),
-    _Place(_copies.find_in_own_exports, _copies.clear_own_exports),
-    _Place(_copies.find_in_latents, _copies.clear_latents),
-    _Place(_copies.find_in_runs, _copies.clear_runs),
-    _Place(_copies.find_in_previews, _copies.clear_previews),
+    _Place(_copies.find_copies, _copies.clear_copies),
     _Place(_own("cache", "cached scores, and marks that were learned from its frames"), _clear_caches, is_late=True),
     _Place(_own("report.html statistics", "its thumbnails and captions"), _renew_reports, is_late=True),
-    _Place(_copies.find_in_exports),
     _Place(_find_example_images),
     _Place(_find_names),
 )

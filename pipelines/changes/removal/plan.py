@@ -27,7 +27,8 @@ from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.files import read_columns
 from pipelines.catalog.tables.spill import enough_room, insert
 from pipelines.changes.removal import shards
-from pipelines.changes.removal._copies import held_in_exports
+from pipelines.changes.removal._copies import uncleared_exports
+from pipelines.changes.removal._other_videos import certain_copies
 from pipelines.changes.removal._takedown import Takedown
 from pipelines.changes.removal._takedown import Trace as Trace
 from pipelines.changes.removal.media import with_strays
@@ -143,8 +144,8 @@ class Deletion:
         sources: URIs of the removed videos, their duplicates included.
         clips, seconds, bytes: of the clips whose media is deleted.
         shards: of `remove`, by folder, how many of these clips its shards hold.
-        exports: of `remove`, by exported folder, how many of them it still holds. Only folders outside the dataset
-            are listed, and these are not changed.
+        exports: of `remove`, by exported folder, how many of them it keeps because another copy of the dataset has
+            exported them; -1 if it was not found. All other folders are cleared.
         decisions: of `prune`, by decision that was not named, how many of these clips it keeps.
         similar: of `remove`, by URI of another video, how many of its clips are near-duplicates of these. They stay.
         done_before: of `remove`, an earlier run has removed these videos, and nothing is left to delete.
@@ -217,12 +218,14 @@ def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
                 seconds[sample["clip_id"]] = sample["duration_s"]
                 of_uri[shown[sample["source_uri"]]].add(sample["clip_id"])
     videos = [each._replace(clip_ids=tuple(sorted(of_uri[each.source_uri].union(each.clip_ids)))) for each in videos]
+    in_shards, similar = tables.in_shards(seconds), tables.similar(theirs)
+    if similar:
+        videos[0] = videos[0]._replace(copies=tuple(sorted(certain_copies(dataset, seconds).union(videos[0].copies))))
     takedown = Takedown(dataset, videos, seconds)
-    exports, traces = held_in_exports(takedown), find_traces(takedown)
+    exports, traces = uncleared_exports(takedown), find_traces(takedown)
     deleted = tuple(trace for trace in traces if not trace.remains)
     remaining = tuple(trace for trace in traces if trace.remains)
     done = not (seconds or deleted or tables.sources("source_uri", uris))
-    in_shards, similar = tables.in_shards(seconds), tables.similar(theirs)
     deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, similar, done)
     deletion = replace(deletion, deleted=deleted, remaining=remaining)
     if dataset.storage.exists(PARTS):

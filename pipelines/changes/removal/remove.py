@@ -16,6 +16,7 @@ from typing import Any
 from curation.dataset.parts import canonical_uri
 from curation.plural import plural
 from curation.storage.storage import Storage
+from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.outputs import revoke_outputs
 from pipelines.catalog.tables.unfinished import JOB, MERGE
@@ -23,7 +24,7 @@ from pipelines.catalog.transaction import transaction
 from pipelines.changes.own_media import copying_media
 from pipelines.changes.removal._takedown import Takedown
 from pipelines.changes.removal.media import Show
-from pipelines.changes.removal.parts import JOURNAL, follow_parts, parts_holding, stranded_clips, uris_of
+from pipelines.changes.removal.parts import JOURNAL, follow_parts, parts_holding, stranded_clips, uris_of, uris_to_clear
 from pipelines.changes.removal.places import clear_places
 from pipelines.changes.removal.plan import Deletion, Planner, Removal, plan_removal, planning
 from pipelines.choices.clip_changes import changing
@@ -36,6 +37,18 @@ from pipelines.store.dependents import dependents
 Confirm = Callable[[Deletion], bool]
 _at_work: ContextVar[frozenset[str]] = ContextVar("at_work", default=frozenset())
 """The datasets whose removal has led here. It goes from a merged dataset to its parts, and from a part to others."""
+
+
+class Incomplete(DatasetError):
+    """All else is done, but a copy of the footage remains."""
+
+    def __init__(self, dataset: str, reasons: Sequence[str]) -> None:
+        super().__init__(dataset, reasons)
+        self.dataset, self.reasons = dataset, reasons
+
+    def __str__(self) -> str:
+        listed = "".join(f"\n  {without_secrets(reason)}" for reason in dict.fromkeys(self.reasons))
+        return f"removed from {self.dataset}, but copies may remain; deal with these, and run this again:{listed}"
 
 
 @contextmanager
@@ -58,6 +71,7 @@ def remove_videos(path: str | Path, asked: Sequence[str], dry_run: bool, confirm
 
     Raises:
         DatasetError: a name matches no video, or the dataset is busy.
+        Incomplete: a place that has the footage could not be cleared.
     """
     if not asked or not all(asked):
         raise DatasetError("name at least one video to remove")
@@ -68,11 +82,16 @@ def remove_videos(path: str | Path, asked: Sequence[str], dry_run: bool, confirm
             deletion = _with_parts(dataset, plan.videos, plan.deletion)
             parts = [Dataset(place) for place, clips in deletion.parts.items() if clips >= 0]
             deletion = _with_merged([dataset, *parts], plan.videos, deletion)
-            if not confirm(deletion) or dry_run or deletion.done_before:
+            if not confirm(deletion) or dry_run:
                 return deletion
-            done = _begin(dataset, planner, deletion.sources, show, in_parts=True)
-        finish_removal(dataset, show)
-    return replace(deletion, shards=done.shards, exports=deletion.exports | done.exports)
+            if not deletion.done_before:
+                done = _begin(dataset, planner, deletion.sources, show, in_parts=True)
+                deletion = replace(_with_places(deletion, done), shards=done.shards)
+        failures = _finish_journal(dataset, show)
+    failures += [f"{trace.place}: {trace.what}" for trace in deletion.remaining if trace.fails]
+    if failures:
+        raise Incomplete(str(dataset), failures)
+    return deletion
 
 
 def remove_only_here(dataset: Dataset, videos: Sequence[Removed], show: Show) -> None:
@@ -103,7 +122,7 @@ def _with_merged(changed: list[Dataset], videos: Sequence[Removed], deletion: De
             elif (uri := canonical_uri((other := Dataset(each.place)).storage)) not in seen:
                 seen.add(uri)
                 changed.append(other)
-                if uris := uris_of(other, videos):
+                if uris := uris_to_clear(other, videos):
                     its = plan_removal(other, uris).deletion
                     deletion = replace(_with_places(deletion, its), merged=deletion.merged | {each.place: its.clips})
     return deletion
@@ -155,20 +174,22 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
     """Carry out the journal, if there is one. The caller holds the dataset's lock.
 
     Raises:
-        DatasetError: after all else is done, if a part, a merged dataset or a copy of the clips could not be changed.
+        Incomplete: a part, a merged dataset or a copy of the clips could not be changed.
     """
+    if failures := _finish_journal(dataset, show):
+        raise Incomplete(str(dataset), failures)
+
+
+def _finish_journal(dataset: Dataset, show: Show) -> list[str]:
     storage = dataset.storage
     if not storage.exists(JOURNAL):
-        return
+        return []
     token = _at_work.set(_at_work.get() | {canonical_uri(storage)})
     try:
         journal = dataset.read_record(JOURNAL, "delete it, and run the same `clipmill remove` again")
-        failures = _finish(dataset, journal, show)
+        return _finish(dataset, journal, show)
     finally:
         _at_work.reset(token)
-    if failures:
-        others = "all its parts, the datasets that were merged from it, or the copies of its clips"
-        raise DatasetError(f"removed from {dataset}, but not from {others} ({failures[0]}); run this again later")
 
 
 def _finish(dataset: Dataset, journal: dict[str, Any], show: Show) -> list[str]:
@@ -198,11 +219,13 @@ def _remove_from_parts(dataset: Dataset, videos: Sequence[Removed], show: Show) 
         show(f"removing from {place}")
         try:
             with opened(place, False, show) as part:
-                if uris := uris_of(part, videos):  # an interrupted removal, which is finished now, may have taken them
+                if uris := uris_to_clear(part, videos):  # an interrupted removal, finished now, may have taken them
                     _carry_out(part, uris, show, in_parts=True)
                 else:
                     failures += _remove_from_parts(part, videos, show)
                     follow_parts(part)
+        except Incomplete as error:
+            failures += error.reasons
         except (DatasetError, OSError) as error:
             failures.append(str(error))
     return failures
@@ -217,11 +240,13 @@ def _remove_from_merged(dataset: Dataset, videos: Sequence[Removed], show: Show)
         show(f"removing from {each.place}")
         try:
             with opened(each.place, False, show) as merged:
-                if uris_of(merged, videos):
-                    remove_only_here(merged, videos, show)
+                if uris := uris_to_clear(merged, videos):
+                    _carry_out(merged, uris, show, in_parts=False)
                 else:
                     follow_parts(merged)
                     failures += _remove_from_merged(merged, videos, show)
+        except Incomplete as error:
+            failures += error.reasons
         except (DatasetError, OSError) as error:
             failures.append(str(error))
     return failures

@@ -28,7 +28,7 @@ from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.statistics import distributions
 from pipelines.catalog.statistics import funnel as statistics
 from pipelines.catalog.tables.tasks import Show, showing
-from pipelines.catalog.transaction import open_for_reading
+from pipelines.catalog.transaction import finish_interrupted_removal, open_for_reading
 from pipelines.catalog.verdicts import decide as decisions
 from pipelines.catalog.verdicts import estimates, examples, reasons
 from pipelines.catalog.verdicts.decide import Outcome
@@ -144,6 +144,7 @@ class OpenDataset:
         forget_listings()  # those that the pages share may be seconds old
         shared, began = self._shared, time.monotonic()
         with as_listed():
+            finish_interrupted_removal(self.dataset)
             open_for_reading(self.dataset)
             snapshot = shared._snapshot
             if snapshot is None or began >= shared._next_look_at or not snapshot.is_readable():

@@ -33,9 +33,9 @@ from pipelines.dashboard.export._preview import Preview, TooLarge
 from pipelines.report import figures
 from pipelines.trainers.drop import Dropped, drop_piece, restore_piece
 from pipelines.trainers.formats.all import TRAINERS
-from pipelines.trainers.plan import NO_CAPTION, NoCaptions
+from pipelines.trainers.plan import NO_CAPTION, ExportPlan, NoCaptions
 from pipelines.trainers.portable import PortableExport
-from pipelines.trainers.run import export_plan
+from pipelines.trainers.run import export_for
 from pipelines.trainers.write import Written
 
 _TILES = 48  # at a time
@@ -243,14 +243,14 @@ class Writing(Task):
 
     def _work(self) -> dict[str, Any]:
         preview = self._preview
-        return self._outcome(export_plan(preview.dataset, preview.order, preview.plan, preview.folder, self._note))
+        return self._outcome(*export_for(preview.dataset, preview.order, preview.folder, self._note, preview.plan))
 
-    def _outcome(self, written: Written) -> dict[str, Any]:
+    def _outcome(self, plan: ExportPlan, written: Written) -> dict[str, Any]:
         folder = self._preview.folder
         sentences = [f"{folder} holds {_files(written.written + written.there)} of this dataset."]
         if written.removed:
             sentences.append(f"Removed {_files(written.removed)} of the earlier export.")
-        if unread := len(written.left_out) - len(self._preview.plan.left_out):
+        if unread := len(written.left_out) - len(plan.left_out):
             sentences.append(f"{clip_count(unread)} could not be read: see left-out.csv.")
         if written.uncaptioned:
             sentences.append(f"The captioner failed on {_files(written.uncaptioned)}, which keep their captions.")

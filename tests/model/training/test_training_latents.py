@@ -13,6 +13,8 @@ import pytest
 import torch
 from click.testing import CliRunner
 
+from curation.dataset.copies import clips_in_latents, noted_copies
+from curation.storage.storage import Storage
 from model.commands.train import train as command
 from model.data.latents import autoencoder_hash, pack_latents, posterior
 from model.data.sample import signed
@@ -24,8 +26,6 @@ from model.training.run_file.config_file import ConfigError, render
 from model.training.stage_data.latents_check import AUTOENCODER, check_autoencoder
 from model.training.tools import precompute as precompute_module
 from model.training.tools.precompute import precompute
-from pipelines.catalog.dataset import Dataset
-from pipelines.trainers.locations import holding
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, write_shard
 
@@ -153,13 +153,14 @@ def test_repeating_precompute_encodes_only_what_changed_and_ends_as_a_new_folder
     write_shard(export / "validation/0.tar", [held_out])
     config = small_run(tmp_path / "run", export, "preset: image-to-video-320")
     assert precompute(config, None, str(latents)).startswith("5 clips encoded")
-    assert holding(Dataset(tmp_path / "dataset"), {"clip0000", "clip0004"}) == {str(latents): 2}
+    assert noted_copies(Storage(tmp_path / "dataset")) == [(str(latents), "latents")]
+    assert clips_in_latents(Storage(latents)) >= {"clip0000", "clip0004"}
     write_shard(export / "train/0.tar", [moved])
     write_shard(export / "train/1.tar", [(*captioned[:3], "corrected"), clip(3, size=(32, 40))])
     said = precompute(config, None, str(latents))
     assert said.startswith("1 clip encoded")
     assert "3 were there already (1 with another caption or json), 1 deleted" in said
-    assert holding(Dataset(tmp_path / "dataset"), {"clip0000"}) == {}
+    assert "clip0000" not in clips_in_latents(Storage(latents))
     precompute(config, None, str(tmp_path / "new"))
     assert _members(latents) == _members(tmp_path / "new")
     assert _members(latents)["False clip0002.txt"] == b"corrected"

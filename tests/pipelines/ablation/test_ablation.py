@@ -3,6 +3,7 @@
 import hashlib
 import json
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable
@@ -124,9 +125,21 @@ def test_subsets_are_equally_large_and_no_model_sees_a_clip_that_it_is_tried_on(
     assert not clips["every-0"] & clips["every-1"]  # else a subset that is better by chance is so for every seed
 
 
-def test_a_takedown_names_the_study_that_has_its_clip(study: Any, dataset: Path) -> None:
-    clip_id = (study[0] / "decisions/held-out.txt").read_text().split()[0]
-    assert clipmill.remove(dataset, clip_id, dry_run=True).exports[str(study[0])] > 0
+def test_a_takedown_clears_the_study_that_has_its_clip(study: Any, dataset: Path, tmp_path: Path) -> None:
+    clip_id, *others = (study[0] / "decisions/held-out.txt").read_text().split()
+    root = dataset.parent
+    shutil.copytree(root, tmp_path / "before", symlinks=True)  # the other tests need it as it is, and where it is
+    try:
+        assert list(study[0].rglob(f"{clip_id}*.mp4"))
+        clipmill.remove(dataset, clip_id)
+        assert not [*study[0].rglob(f"{clip_id}*"), *study[0].glob("report.html"), *study[0].glob("*/raters/videos/*")]
+        assert any((study[0] / f"decisions/videos/held-out/{other}.mp4").exists() for other in others)
+        assert ablate(*study[1], 2).exit_code == 0
+        assert "data:video" in (study[0] / "report.html").read_text()
+        assert not list(study[0].rglob(f"{clip_id}*"))
+    finally:
+        shutil.rmtree(root)
+        shutil.copytree(tmp_path / "before", root, symlinks=True)
 
 
 def test_the_same_command_goes_on_and_another_question_is_refused(study: Any) -> None:

@@ -4,7 +4,7 @@ import os
 import re
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -37,7 +37,7 @@ from pipelines.catalog.statistics.funnel import per_source, statistics
 from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.decide import resolve
-from pipelines.changes.removal.remove import remove_videos
+from pipelines.changes.removal.remove import Incomplete, remove_videos
 from pipelines.commands import _on_cluster
 from pipelines.commands.decide import decide_command
 from pipelines.report.page import write_report
@@ -104,6 +104,11 @@ def test_many_parts_give_the_decision_and_statistics_of_one(
     assert_same_both_ways(root, lambda path: open_clips(path).decide(rules | manual))
 
 
+def remove_a_video(root: Path) -> None:
+    with suppress(Incomplete):  # a decision may keep a copy of one of its clips
+        remove_videos(root, ["/films/film 4.mp4"], False, lambda _: True, lambda _: None)
+
+
 @pytest.mark.parametrize("is_outdated", [pytest.param(False, marks=pytest.mark.long), True])
 def test_corrections_choices_and_removals_give_the_same_in_parts(tmp_path: Path, is_outdated: bool) -> None:
     ids = awkward_dataset(tmp_path / "whole", 3, media=True)
@@ -116,7 +121,7 @@ def test_corrections_choices_and_removals_give_the_same_in_parts(tmp_path: Path,
             exchange_scores(root)
         clips.crop_clip(ids[0], (0.0, 0.0, 0.5, 1.0))
         clips.split_clip(ids[70], 0.25)
-        remove_videos(root, ["/films/film 4.mp4"], False, lambda _: True, lambda _: None)
+        remove_a_video(root)
 
     with patch("pipelines.store.commit.ROWS_PER_FILE", 32):
         assert_same_both_ways(tmp_path / "whole", work)
@@ -226,7 +231,7 @@ def test_reused_statistics_are_those_from_scratch_after_every_change(tmp_path: P
         "another threshold": lambda: rules.update({"motion.coarse": {"min": 0.3}}),
         "other scores": lambda: exchange_scores(tmp_path),
         "a correction": lambda: open_clips(tmp_path).split_clip(ids[0], 0.25),
-        "a removal": lambda: remove_videos(tmp_path, ["/films/film 4.mp4"], False, lambda _: True, lambda _: None),
+        "a removal": lambda: remove_a_video(tmp_path),
     }
     before = None
     for change, make in changes.items():

@@ -227,7 +227,7 @@ def test_an_open_dataset_follows_a_part_that_was_moved_and_merged_again(parts, t
 def test_a_locked_part_does_not_hold_up_a_removal(parts: tuple[Dataset, Dataset]) -> None:
     a, _ = parts
     whole, doomed = merged(parts)[0], ids(a)[0]
-    with locked(a.storage), pytest.raises(clipmill.DatasetError, match="but not from all its parts"):
+    with locked(a.storage), pytest.raises(clipmill.DatasetError, match="copies may remain"):
         clipmill.remove(str(whole), doomed)
     assert doomed in set(ids(a)) - set(ids(whole))
     clipmill.remove(str(whole), a.clips()["source_id"][0].as_py())

@@ -177,19 +177,58 @@ def test_a_re_encoded_copy_is_named_and_afterwards_is_no_duplicate(original, tmp
     assert files_with(out, needles) == {"removed.jsonl"}
 
 
-def test_exported_folders_are_named_until_they_are_exported_again(out, tmp_path):
-    for name in ("set", "moved"):
-        assert (
-            run("export", out, "--for", "folder", "--caption=none", "--trigger=x", "-o", tmp_path / name).exit_code == 0
-        )
+@pytest.fixture(scope="module")
+def with_a_copy(original):
+    videos = original / "with-a-copy"
+    videos.mkdir()
+    for name in ("takedown.mp4", "a.mp4"):
+        shutil.copy(original / "videos" / name, videos)
+    make_film(videos / "smaller.mp4", [Shot("bikes.2", 44)], size=(96, 54))
+    curated(videos, original / "copied", cuts={"detector": "off"})
+    return original / "copied"
+
+
+def kept_videos(root, decision="default"):
+    return {Path(clip.source_uri).stem for clip in clipmill.open(root, decision)}
+
+
+@pytest.mark.parametrize("rules", [{"copies": {"keep": "best"}}, {"near_duplicate": {"max": 0.95}}], ids=str)
+def test_a_dropped_copy_of_the_footage_stays_dropped(with_a_copy, tmp_path, rules):
+    out = shutil.copytree(with_a_copy, tmp_path / "out")
+    decide(Dataset(out), rules, "default")
+    assert kept_videos(out) == {"a", "takedown"}
+    assert run("remove", out, "takedown.mp4", "--yes").exit_code == 0
+    assert "no change to undo" in run("edit", "undo", out).output
+    clips = clipmill.open(out)
+    clips.split_clip(next(clip.clip_id for clip in clips if "smaller" in clip.source_uri), 0.4)
+    clipmill.merge([out], tmp_path / "merged")
+    for dataset, name in ((out, "default"), (out, "new"), (tmp_path / "merged", "new")):
+        decide(Dataset(dataset), rules, name)
+        write_report(Dataset(dataset), name)
+        assert kept_videos(dataset, name) == {"a"}
+
+
+def test_a_kept_copy_of_the_footage_fails_the_takedown_until_it_is_removed(with_a_copy, tmp_path):
+    out = shutil.copytree(with_a_copy, tmp_path / "out")
+    decide(Dataset(out), {"copies": {"keep": "best"}}, "default")
+    for _ in range(2):
+        done = run("remove", out, "smaller.mp4", "--yes")
+        assert done.exit_code == 1
+        assert "takedown.mp4: the same footage in 2 clips that decision default keeps" in done.stderr
+    assert kept_videos(out) == {"a", "takedown"}
+    assert run("remove", out, "takedown.mp4", "smaller.mp4", "--yes").exit_code == 0
+
+
+def test_an_export_that_has_moved_is_named_and_cleared_by_exporting_to_it(out, tmp_path):
+    needles, options = traces(out), ["--for", "folder", "--caption=none", "--trigger=x", "-o"]
+    assert run("export", out, *options, tmp_path / "moved").exit_code == 0
     (tmp_path / "moved").rename(tmp_path / "elsewhere")
-    said = run("remove", out, "takedown.mp4", "--yes").output
-    assert f"{tmp_path}/set: still holds 2 clips" in said
-    assert f"{tmp_path}/moved: not found" in said
-    with pytest.warns(UserWarning, match="set"):
-        assert clipmill.remove(out, "takedown.mp4").exports[f"{tmp_path}/set"] == 2
-    run("export", out, "--for", "folder", "--caption=none", "--trigger=x", "-o", tmp_path / "set")
-    assert f"{tmp_path}/set" not in clipmill.remove(out, "takedown.mp4", dry_run=True).exports
+    assert f"{tmp_path}/moved: not found" in run("remove", out, "takedown.mp4", "--yes").output
+    with pytest.warns(UserWarning, match="moved"):
+        assert clipmill.remove(out, "takedown.mp4").exports[f"{tmp_path}/moved"] == -1
+    assert files_with(tmp_path / "elsewhere", needles)
+    run("export", out, *options, tmp_path / "elsewhere")
+    assert not files_with(tmp_path / "elsewhere", needles)
 
 
 @pytest.mark.parametrize(

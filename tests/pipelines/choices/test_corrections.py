@@ -426,7 +426,8 @@ def test_a_correction_that_unites_dropped_frames_with_others_says_so(out, clips,
 
 
 def test_a_refused_export_says_that_its_folder_still_has_a_removed_video(out, clips, ids, tmp_path):
-    clips.decision().export(tmp_path / "set", caption="none", trigger="x")
+    clips.decision().export(tmp_path / "before", caption="none", trigger="x")
+    (tmp_path / "before").rename(tmp_path / "set")  # so the takedown does not find it
     remove_videos(out, [ids[0]], False, lambda _: True, lambda _: None)
     with pytest.raises(clipmill.DatasetError, match="copies clips as they were cut") as refused:
         clipmill.open(out).decision().export(tmp_path / "set", caption="none", trigger="x", lengths=(20,))

@@ -30,7 +30,7 @@ from pipelines.dashboard.common.registry import Registry
 from pipelines.dashboard.export import _preview
 from pipelines.dashboard.export.routes import export_routes
 from pipelines.trainers.formats.all import TRAINERS
-from pipelines.trainers.run import export_plan
+from pipelines.trainers.run import export_for
 from tests.pipelines.dashboard.pages import WAIT_MS, serving_app, watched
 from tests.pipelines.export.long_clips import long_dataset
 
@@ -276,10 +276,10 @@ def choose_small_pieces(page: Page) -> None:
 def test_what_changes_during_the_writing_is_not_downloaded(page: Page, monkeypatch, change: str) -> None:
     def held_up(*arguments):
         may_write.wait(60)
-        return export_plan(*arguments)
+        return export_for(*arguments)
 
     may_write = threading.Event()
-    monkeypatch.setattr("pipelines.dashboard.export.routes.export_plan", held_up)
+    monkeypatch.setattr("pipelines.dashboard.export.routes.export_for", held_up)
     choose_small_pieces(page)
     before = shown_captions(page)
     page.locator("#write").click()

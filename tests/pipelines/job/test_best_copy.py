@@ -102,7 +102,9 @@ def test_the_page_says_why_a_copy_won(out):
 
 
 @pytest.mark.long
-def test_a_shot_that_repeats_in_one_video_is_kept_once_also_after_a_merge_and_a_removal(curated, out, tmp_path):
+def test_a_shot_that_repeats_in_one_video_is_kept_once_also_after_a_merge_and_not_after_its_takedown(
+    curated, out, tmp_path
+):
     encode(curated / "shot.mp4", tmp_path / "twice.mp4", "tpad=stop=12:color=red,split,concat", 25)
     clipmill.curate(tmp_path / "twice.mp4", tmp_path / "part", **JOB, decision={"rules": BEST})
     assert len(Dataset(tmp_path / "part").clips()) == 2
@@ -110,8 +112,7 @@ def test_a_shot_that_repeats_in_one_video_is_kept_once_also_after_a_merge_and_a_
     run("merge", out, tmp_path / "part", "-o", tmp_path / "merged", "--copy")
     assert kept(tmp_path / "merged") == ["original"]
     run("remove", tmp_path / "merged", curated / "videos/original.mp4", "--yes")
-    (next_best,) = kept(tmp_path / "merged")
-    assert next_best != "original"
+    assert kept(tmp_path / "merged") == []
 
 
 def test_clips_without_signatures_keep_their_winners_until_they_are_asked_for(out):

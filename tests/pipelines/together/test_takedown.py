@@ -20,7 +20,7 @@ from PIL import Image
 import clipmill
 from curation.dataset.made_from import DIGESTS
 from curation.runs.files import caption_files_of
-from curation.runs.sample_files import SampleOrder
+from curation.runs.sample_files import TRAINED, SampleOrder
 from curation.storage.storage import Storage
 from model.data.shards import find_shards, member_of, open_shard
 from model.training.run import run
@@ -128,6 +128,7 @@ def use_every_feature(root: Path) -> None:
     run(lora_run(root, "run-on-latents", "latents"))
     shutil.copy(dataset / "service.json", root / "run")  # as if the service had run it
     SampleOrder(str(root / "run"), 1, "a", 2, 0, "a prompt").write(Storage(root / "sample-1"))
+    (root / "sample-1" / TRAINED).write_bytes(UPLOADS["secret.mp4"])  # as if the run had learned it by heart
 
 
 @pytest.fixture(scope="module")
@@ -164,7 +165,7 @@ def places(names) -> set[str]:
 def test_nothing_of_the_video_is_left_but_what_the_command_names(root):
     ids, before = secret_clips(root / "phone"), contents(root)
     in_dataset = {"uploads", "media", "clips", "edits", "shards", "versions", "exports", "report.html"}
-    elsewhere = {"merged", "latents", "preview.html", "run", "run-on-latents", "taken-away"}
+    elsewhere = {"merged", "latents", "preview.html", "run", "run-on-latents", "taken-away", "sample-1"}
     assert places(showing(root)) >= {f"phone/{name}" for name in in_dataset} | elsewhere
     runs = [Storage(root / name) for name in ("run", "run-on-latents")]
     encoded = [f"{Path(each.root).name}/{name}" for each in runs for name in caption_files_of(each, ids)]
@@ -176,19 +177,18 @@ def test_nothing_of_the_video_is_left_but_what_the_command_names(root):
     assert contents(root) == before
     said = remove(root / "phone")
     assert all(f"{trace.place}: {trace.what}" in said for trace in (*plan.deleted, *plan.remaining))
-    assert places(showing(root)) == {"taken-away"}
+    assert not showing(root)
     assert not any(caption_files_of(each, ids) for each in runs)
     remaining = said.partition("What remains:")[2]
-    assert f"{root}/taken-away: still holds 2 clips" in remaining
     assert all(f"{root}/{name}: trained weights" in remaining for name in ("run", "run-on-latents"))
-    assert f"{root}/sample-1: a sample of that run" in remaining
+    assert f"{root}/sample-1: the prompt or image" in remaining
 
     for name, then in other_samples.items():
         assert samples(root / name) == {key: sample for key, sample in then.items() if key not in ids}
     now = contents(root)
     for name, data in before.items():
         is_of_others = not any(each[-24:] in name for each in ids) and "secret" not in name and name not in encoded
-        is_media = name.endswith((".mp4", ".txt")) and Path(name).name != DIGESTS
+        is_media = name.endswith((".mp4", ".txt")) and Path(name).name not in (DIGESTS, TRAINED)
         if is_of_others and (name.startswith("run") or is_media):
             assert now.get(name) == data, name
     rows = clipmill.open(root / "phone").to_arrow().to_pylist()
@@ -231,7 +231,7 @@ def test_a_run_on_latents_continues_and_writes_no_more_of_the_video(root, monkey
     assert "reopening it" in caplog.text
     assert not caption_files_of(Storage(root / "running"), ids)
     assert list(root.glob("running/*/samples/*00004*.mp4"))
-    assert places(showing(root)) == {"taken-away"}
+    assert not showing(root)
 
 
 def test_a_run_that_ended_after_encoding_its_captions_is_found(root, monkeypatch):
@@ -247,11 +247,10 @@ def test_a_run_that_ended_after_encoding_its_captions_is_found(root, monkeypatch
     assert not caption_files_of(Storage(root / "ended"), ids)
 
 
-def test_a_moved_service_loses_its_uploads_latents_and_validation_videos(root):
+def test_a_moved_service_loses_its_uploads_exports_latents_and_validation_videos(root):
     moved = root.rename(root.with_name("moved"))
-    said = remove(moved / "phone")
-    assert places(showing(moved)) == {"taken-away"}
-    assert f"{root}/taken-away: not found" in said
+    remove(moved / "phone")
+    assert not showing(moved)
     shutil.rmtree(moved)
 
 
@@ -262,20 +261,20 @@ def test_a_takedown_from_a_copy_of_the_dataset_changes_nothing_of_the_original(r
     assert {name for name, data in before.items() if now.get(name) != data} <= {"preview.html"}
 
 
-def test_what_a_locked_folder_keeps_is_reported_and_goes_the_next_time(root):
+def test_what_a_locked_folder_keeps_is_reported_and_goes_the_next_time(root, monkeypatch):
+    monkeypatch.setattr("pipelines.trainers.takedown._WAIT_S", 0.0)
     folder = Destination(root / "phone/exports/default/folder-as-cut")
-    with folder.locked(), pytest.raises(clipmill.DatasetError, match=r"folder-as-cut.*run this again"):
+    with folder.locked(), pytest.raises(clipmill.DatasetError, match=r"run this again:\n.*folder-as-cut"):
         clipmill.remove(root / "phone", "secret.mp4")
-    assert places(showing(root)) == {"taken-away", "phone/exports"}
+    assert places(showing(root)) == {"phone/exports"}
     remove(root / "phone")
-    assert places(showing(root)) == {"taken-away"}
+    assert not showing(root)
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:exported folders")
 @pytest.mark.parametrize("changes", range(2, 200, 13))
 def test_a_killed_takedown_is_finished_by_the_next(root, changes):
     killed(lambda: clipmill.remove(root / "phone", "secret.mp4"), root, changes)
     remove(root / "phone")
-    assert places(showing(root)) == {"taken-away"}
+    assert not showing(root)
     assert len(samples(root / "latents")) == 2

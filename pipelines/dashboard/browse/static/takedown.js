@@ -25,8 +25,8 @@ export async function askTakedown(clip) {
   dialog.querySelector("h2").textContent = `Take down ${fileName(clip.uri)}?`;
   for (const id of ["takedown-goes", "takedown-remains"]) list(id, []);
   say("Looking for its clips and their copies …");
-  confirmButton.disabled = true;
-  dialog.showModal();
+  [confirmButton.disabled, confirmButton.textContent] = [true, "Take it down"];
+  if (!dialog.open) dialog.showModal();
   const turn = ++asked;
   const plan = await request("takedown/plan", { video: clip.source }).catch((error) => ({ error }));
   if (turn !== asked) return;
@@ -35,12 +35,12 @@ export async function askTakedown(clip) {
   list("takedown-remains", plan.remains);
   say("This cannot be undone.");
   confirmButton.disabled = false;
-  confirmButton.onclick = () => takeDown(clip.source, plan.key).catch((error) => say(error.message, true));
+  confirmButton.onclick = () => takeDown(clip, plan.key).catch((error) => say(error.message, true));
 }
 
-async function takeDown(video, key) {
+async function takeDown(clip, key) {
   confirmButton.disabled = true;
-  let work = await request("takedown", null, { video, key });
+  let work = await request("takedown", null, { video: clip.source, key });
   // The tiles, their counts and what can be undone are all from before.
   dialog.onclose = () => {
     setParams({ clip: null, source: null });
@@ -56,5 +56,9 @@ async function takeDown(video, key) {
   } finally {
     closeButton.disabled = false;
   }
-  say(work.message ?? "The dashboard was restarted. The next change of the dataset finishes the takedown.", work.failed);
+  say(work.message ?? "The dashboard was restarted. It finishes the takedown by itself.", work.failed);
+  if (!work.failed) return;
+  // The video has left Browse, so this is the only way back to its takedown.
+  [confirmButton.hidden, confirmButton.disabled, confirmButton.textContent] = [false, false, "Try again"];
+  confirmButton.onclick = () => askTakedown(clip);
 }
