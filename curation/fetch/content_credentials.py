@@ -77,9 +77,9 @@ def combined_types(*source_types: str | None) -> str:
 def with_declarations(mp4: bytes, source_type: str | None, opt_outs: str | None) -> bytes:
     """Return a clip with a last box that says what its video has declared. Players skip that box.
 
-    A clip without one reads as `NO_MANIFEST`, so a video that was not examined gets one too.
+    A clip without one reads as `NO_MANIFEST`, so a video that could not be examined gets one too.
     """
-    if source_type == NO_MANIFEST and not isinstance(opt_outs, str):
+    if source_type in (None, NO_MANIFEST) and not isinstance(opt_outs, str):
         return mp4
     note = json.dumps({"source_type": source_type or UNKNOWN, "opt_outs": str(opt_outs or "")}).encode()
     content = b"uuid" + _NOTE_UUID + note

@@ -86,8 +86,11 @@ def test_simpletuner_repeats_only_buckets_smaller_than_a_batch(root: Path, tmp_p
 def test_finetrainers_resizes_nothing_and_only_the_csv_for_people_is_escaped(root: Path, tmp_path: Path) -> None:
     export(root, "finetrainers", tmp_path)
     assert "video_resolution_buckets" not in (tmp_path / "dataset.json").read_text()
-    for name, column, cell in (("metadata.csv", "caption", "=1+1"), ("left-out.csv", "source_uri", "'=2+2.mp4")):
-        assert [row[column] for row in csv.DictReader((tmp_path / name).read_text().splitlines())] == [cell] * 5
+    assert not (tmp_path / "metadata.csv").exists()
+    listed = map(json.loads, (tmp_path / "metadata.jsonl").read_text().splitlines())
+    assert [row["caption"] for row in listed] == ["=1+1"] * 5
+    left_out = csv.DictReader((tmp_path / "left-out.csv").read_text().splitlines())
+    assert [row["source_uri"] for row in left_out] == ["'=2+2.mp4"] * 5
 
 
 def test_the_dry_run_counts_judder_and_even_motion_replaces_the_clips(root: Path, tmp_path: Path) -> None:
