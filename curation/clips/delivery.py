@@ -137,6 +137,7 @@ class OutputFormat:
     """What a reader asks of all clips. A size or a rate implies H.264."""
 
     codec: str = "stored"
+    """`stored`, `h264`, or `auto`, which converts only AV1: the wheels of decord and OpenCV cannot decode that."""
     size: Size | None = None
     """The rectangle is scaled to cover it, and what stands out is cut off evenly."""
     fps: int | None = None
@@ -152,6 +153,7 @@ class OutputFormat:
 
 
 AS_STORED = OutputFormat()
+FOR_SHARDS = OutputFormat("auto")
 HEADER_CROPS = OutputFormat(header_crop=True, all_sides=True)
 
 
@@ -204,6 +206,8 @@ class Delivery:
         """Whether it is brought to H.264 in 8-bit 4:2:0, which every reader takes. Else its bit depth stays."""
         if self.format.size or self.format.fps:
             return True
+        if self.format.codec == "auto":
+            return self.stored.codec == "av1"
         return self.format.codec == "h264" and (self.stored.codec != "h264" or self.stored.tone_mapping == "p3")
 
     @property

@@ -270,7 +270,8 @@ def _warn_if_outdated(dataset: Dataset, name: str) -> None:
 @click.option(
     "--codec",
     type=click.Choice(CODECS),
-    help="h264: re-encode clips of other codecs. stored: copy them.  [default: as in the existing shards, else stored]",
+    help="h264: re-encode clips of other codecs. auto: only AV1, which many loaders cannot read. stored: none.  "
+    "[default: as in the existing shards, else auto]",
 )
 @click.option("--fps", type=int, help="Resample every clip in the shards to this frame rate.")
 @click.option(
@@ -308,7 +309,7 @@ def export_command(
     check: bool = False, update: bool = False, **for_trainer: Any,
 ) -> None:  # fmt: skip
     """Write the WebDataset shards of a decision to DATASET/shards/NAME. Clips are copied, unless they are rotated,
-    anamorphic or HDR, `crop: auto` repairs them, or --codec, --size or --fps asks for one format.
+    anamorphic, HDR or AV1, `crop: auto` repairs them, or --codec, --size or --fps asks for one format.
 
     Shards that are complete are not written again. Exit code 1 if some clips could not be exported; they are listed in
     shards/NAME/errors.parquet.

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.clips.delivery import Delivery, plan_delivery
+from curation.clips.delivery import FOR_SHARDS, Delivery, plan_delivery
 from curation.fetch.member import file_name
 from curation.scorers.captions.kinds import clip_caption
 from curation.scorers.transcript.writing import clip_transcript
@@ -68,7 +68,7 @@ class Clip(Mapping[str, Any]):
 
         It `is_stored` if it is copied.
         """
-        return plan_delivery(self._row, self._crop_limit, masks=self._masks)
+        return plan_delivery(self._row, self._crop_limit, FOR_SHARDS, masks=self._masks)
 
     def read_bytes(self, *, stored: bool = False) -> bytes:
         """The MP4 file as shards with the default options hold it, or as it is `stored`.

@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 
 from curation.clips import clean_range, delivery
 from curation.clips.correction import CORRECTION, MANUAL_CROP
-from curation.clips.delivery import Box, Delivery, plan_delivery
+from curation.clips.delivery import FOR_SHARDS, Box, Delivery, plan_delivery
 from curation.dataset.column_reader import without_halves
 from curation.rules.columns import DERIVED
 from curation.rules.repairs import floats
@@ -83,7 +83,7 @@ def delivered_table(snapshot: Snapshot, places: np.ndarray, wanted: Sequence[str
     for batch in planned_from.filter(differs).to_batches(_ROWS_IN_PYTHON):
         some = batch.to_pylist()
         for row in some:
-            row |= delivered_values(row, plan_delivery(row, limit, box=Box(*next(its_boxes))))
+            row |= delivered_values(row, plan_delivery(row, limit, FOR_SHARDS, box=Box(*next(its_boxes))))
         changed.append(pa.Table.from_pylist(some, schema))
     order = np.argsort(np.argsort(differs, kind="stable"))
     both = pa.concat_tables([planned_from.select(changing).filter(~differs), *changed]).take(order)
@@ -107,6 +107,7 @@ def _may_differ(clips: pa.Table, boxes: np.ndarray, limit: float | None) -> np.n
     differs |= np.asarray(clips[CORRECTION].is_valid())
     differs |= np.asarray(clips[delivery.DISPLAY_TRANSFORM].fill_null(False))
     differs |= np.asarray(pc.is_in(clips["tone_mapping"], pa.array(delivery.TONE_MAPPED)))
+    differs |= np.asarray(pc.is_in(clips["codec"], pa.array(["av1"])))
     if limit is not None:
         rate_fps = floats(clips["rate_fps"])
         differs |= delivery.delivered_rate(rate_fps, floats(clips["true_fps"])) != rate_fps

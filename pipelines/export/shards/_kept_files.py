@@ -179,7 +179,7 @@ class Survey:
     Attributes:
         filled: the columns in which some clip has a value.
         is_any_cropped: some clip has a manual crop.
-        is_any_rendered: some clip is re-encoded, whatever the decision and the format.
+        is_any_rendered: some clip is re-encoded in the default format, whatever the decision.
     """
 
     filled: list[str]
@@ -190,7 +190,8 @@ class Survey:
     def of(cls, con: duckdb.DuckDBPyConnection) -> Survey:
         """Of the relation `clips`."""
         names = con.table("clips").columns
-        rendered = f"count_if(tone_mapping IN {TONE_MAPPED} OR {DISPLAY_TRANSFORM} OR correction IS NOT NULL)"
+        is_converted = f"codec = 'av1' OR tone_mapping IN {TONE_MAPPED} OR {DISPLAY_TRANSFORM}"
+        rendered = f"count_if({is_converted} OR correction IS NOT NULL)"
         counts = ", ".join(["count(manual_left)", rendered, *(f"count(c.{quote(name)})" for name in names)])
         ((cropped, changed, *found),) = con.execute(f"SELECT {counts} FROM clips c").fetchall()
         return cls([name for name, number in zip(names, found, strict=True) if number], bool(cropped), bool(changed))

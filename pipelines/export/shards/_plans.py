@@ -13,7 +13,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count, groupby, islice
 from math import ceil
 from typing import Any, NamedTuple
@@ -233,6 +233,8 @@ class Plans:
 
     def sample_format(self, split: str, video: OutputFormat, append: bool) -> SampleFormat:
         """Return the format of a split's samples."""
+        if self.keys.has_whole_paths and video.codec == "auto":  # it keeps its clips until it is renewed
+            video = replace(video, codec="stored")
         # Appended samples leave these columns null, so a dataset's first duplicate must not change their format.
         with_values = self.keys.all.intersection(self.survey.filled).difference(RELATIVE if append else ())
         texts = (each.name for each in self.schema if each.name in with_values and each.type == pa.string())

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import duckdb
 
-from curation.clips.delivery import AS_STORED, SOURCE_BITS, Delivery, OutputFormat, plan_delivery
+from curation.clips.delivery import AS_STORED, FOR_SHARDS, SOURCE_BITS, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import MASK, mask_data
 from curation.dataset.job_inputs import JobInputs
 from curation.lists.plain_text import without_controls
@@ -101,7 +101,7 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
             video = format.video
             if video.quality == "high" and row[SOURCE_BITS] is None:  # the default before 0.10, whose shards must stay
                 video = replace(video, quality=AS_STORED.quality)
-            if video != AS_STORED:
+            if video not in (FOR_SHARDS, AS_STORED):
                 row["shard_format"] = as_json(video)  # shards are rewritten when their JSON changes
             caption = without_secrets(without_controls(clip_caption(row) or ""))
             values = {CAPTION: caption} | row | {"decision": format.decision}

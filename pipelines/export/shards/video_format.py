@@ -7,12 +7,13 @@ from contextlib import suppress
 from dataclasses import replace
 
 from curation.advice import Advised
-from curation.clips.delivery import AS_STORED, OutputFormat, Size
+from curation.clips.delivery import FOR_SHARDS, OutputFormat, Size
+from curation.plural import plural
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import DatasetError
 
-CODECS = ("stored", "h264")
+CODECS = ("auto", "stored", "h264")
 QUALITIES = ("source", "high", "compact")
 FORMAT = "format.json"
 """Beside the shards, unless they have the default format: a later export or job must not undo it."""
@@ -34,7 +35,7 @@ def chosen_format(
     path = f"{folder}/{FORMAT}"
     if (codec, size, fps, even_motion) != (None, None, None, False):
         chosen = OutputFormat(codec or "h264", size and (size[0], size[1]), fps, even_motion)
-        recorded = AS_STORED
+        recorded = FOR_SHARDS
         with suppress(DatasetError):  # this is how a damaged record is replaced
             recorded = _recorded(storage, path)
     elif header_crop is None and quality is None:
@@ -46,7 +47,7 @@ def chosen_format(
     all_sides = header_crop and (recorded.all_sides or not recorded.header_crop)
     quality = quality or recorded.quality
     chosen = _checked(replace(chosen, header_crop=header_crop, all_sides=all_sides, quality=quality))
-    if chosen == AS_STORED:
+    if chosen == FOR_SHARDS:
         storage.remove(path)
     else:
         storage.write(path, (as_json(chosen) + "\n").encode())
@@ -68,7 +69,7 @@ def has_header_crops(storage: Storage, name: str) -> bool:
 def as_json(video: OutputFormat) -> str:
     """As format.json and each sample hold it. Newer keys are there only if set, so older shards still match."""
     fields = {"codec": video.codec, "size": video.size, "fps": video.fps, "even_motion": video.even_motion}
-    if video.quality != AS_STORED.quality:
+    if video.quality != FOR_SHARDS.quality:
         fields["quality"] = video.quality
     if video.header_crop:
         fields["header_crop"] = True
@@ -79,7 +80,7 @@ def as_json(video: OutputFormat) -> str:
 
 def _recorded(storage: Storage, path: str) -> OutputFormat:
     if not storage.exists(path):
-        return AS_STORED
+        return FOR_SHARDS
     try:
         saved = parse_record(dict, storage.read(path), storage.url(path))
         size = saved["size"] and tuple(saved["size"])
@@ -105,18 +106,17 @@ def _checked(video: OutputFormat) -> OutputFormat:
         raise DatasetError(f"fps must be a whole number from 1 to {_MAX_FPS} (got {fps})")
     if video.even_motion and fps is None:
         raise DatasetError("--even-motion needs a frame rate: add --fps, or --for TRAINER")
-    if codec == "stored" and (size or fps):
-        raise DatasetError("--size and --fps re-encode every clip as H.264; leave out --codec stored")
+    if codec != "h264" and (size or fps):
+        raise DatasetError(f"--size and --fps re-encode every clip as H.264; leave out --codec {codec}")
     if video.header_crop and (size or fps):
-        raise DatasetError("--size and --fps re-encode every clip; leave out --header-crop, or give --codec stored")
+        raise DatasetError("--size and --fps re-encode every clip; leave out --header-crop, or give --codec auto")
     return video
 
 
 def codec_warnings(codecs: Counter[str], dataset: str, name: str) -> list[str]:
     """What to say of shards with so many clips of each codec."""
-    if len(codecs) < 2 and "av1" not in codecs:
+    if "av1" not in codecs:
         return []
-    listed = ", ".join(f"{clips:,} {codec}" for codec, clips in sorted(codecs.items(), key=str))
-    risk = "decord and OpenCV often cannot read AV1" if "av1" in codecs else "not every reader decodes all of these"
     way_out = f"clipmill export {shlex.quote(dataset)} --decision {shlex.quote(name)} --codec h264"
-    return [Advised(f"the shards' clips are {listed}; {risk}", f". For one codec: {way_out}", "h264")]
+    fact = f"the shards have {plural(codecs['av1'], 'clip')} in AV1, which decord and OpenCV often cannot read"
+    return [Advised(fact, f". For one codec: {way_out}", "h264")]

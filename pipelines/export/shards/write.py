@@ -49,7 +49,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.clips.delivery import AS_STORED, OutputFormat
+from curation.clips.delivery import AS_STORED, FOR_SHARDS, OutputFormat
 from curation.dataset import schema, shard_summary
 from curation.dataset.made_from import OF_SHARDS, made_from, record_export
 from curation.dataset.shard_listing import add_version, check_format, totals, write_listing
@@ -211,7 +211,7 @@ def _export(
 
     copies = (
         limit_of(decision) is None
-        and replace(video, quality=AS_STORED.quality) == AS_STORED
+        and replace(video, quality=AS_STORED.quality) in (FOR_SHARDS, AS_STORED)
         and not plans.survey.is_any_rendered
     )
     with _removing_leftovers(storage, folders.values()):

@@ -2,17 +2,21 @@
 
 import io
 import json
+import shutil
 import tarfile
 from pathlib import Path
 from typing import Any
 
 import av
+import cv2
 import pytest
 from click.testing import CliRunner, Result
 
 import clipmill
+from curation.storage.storage import Storage
 from curation.video.color import Color
 from pipelines.commands.main import main
+from pipelines.export.shards.keys import Keys, record_keys
 from tests.curation.footage.footage_videos import X264, decoded, ffmpeg
 
 
@@ -58,9 +62,25 @@ def exported(root: Path, *options: str) -> dict[str, tuple[str, int, int, int]]:
     return found
 
 
-@pytest.mark.long
-def test_the_job_warns_of_av1_and_names_the_way_out(job: tuple[Path, Result]) -> None:
-    assert "1 av1, 2 h264; decord and OpenCV often cannot read AV1" in job[1].output
+def test_a_job_delivers_av1_as_h264_which_opencv_reads(job: tuple[Path, Result], tmp_path: Path) -> None:
+    assert "AV1" not in job[1].output
+    assert exported(job[0])["av1"] == ("h264", 160, 90, 60)
+    clips = clipmill.open(job[0])
+    assert set(clips.to_arrow(["codec"])["codec"].to_pylist()) == {"h264"}
+    for clip in clips:
+        (tmp_path / "clip.mp4").write_bytes(clip.read_bytes())
+        assert cv2.VideoCapture(str(tmp_path / "clip.mp4")).read()[0]
+
+
+def test_shards_that_have_their_earlier_form_keep_av1_until_they_are_renewed(
+    job: tuple[Path, Result], tmp_path: Path
+) -> None:
+    root = shutil.copytree(job[0], tmp_path / "dataset")
+    exported(root, "--codec", "stored")
+    (root / "shards/default/format.json").unlink()
+    record_keys(Storage(root), "default", Keys(has_whole_paths=True))
+    assert exported(root)["av1"][0] == "av1"
+    assert exported(root, "--renew")["av1"][0] == "h264"
 
 
 @pytest.mark.long
@@ -72,7 +92,7 @@ def test_a_folder_of_copied_clips_holds_no_hdr(job: tuple[Path, Result], tmp_pat
 
 
 def test_a_clip_reads_as_its_shard_holds_it(job: tuple[Path, Result]) -> None:
-    assert run("export", job[0], "--codec", "stored").exit_code == 0
+    assert run("export", job[0], "--codec", "auto").exit_code == 0
     with tarfile.open(job[0] / "shards/default/000000.tar") as tar:
         for clip in clipmill.open(job[0]):
             assert clip.read_bytes() == tar.extractfile(f"{clip.clip_id}.mp4").read()
