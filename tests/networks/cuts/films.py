@@ -1,9 +1,8 @@
 """The films that the network learned from: where they come from, what is known of them, and how they are read."""
 
 import json
-import multiprocessing
-import os
 from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -78,8 +77,8 @@ def read(folder: Path) -> Iterator[tuple[Film, int]]:
     """Those of FILMS in a folder that may be trained on, under any name, and how many are still to come."""
     listed = sorted(json.loads(FILMS.read_text()), key=lambda film: film["sha256"])
     found = list(find_files(filter(may_train_on, listed), folder).items())
-    with multiprocessing.Pool(os.cpu_count()) as pool:
-        for number, film in enumerate(pool.imap(_read, found), 1):
+    with ProcessPoolExecutor() as pool:
+        for number, film in enumerate(pool.map(_read, found), 1):
             yield film, len(found) - number
 
 
