@@ -3,8 +3,8 @@ framed and lit anew every time it is shown.
 """
 
 import multiprocessing
-import os
 from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 
 import numpy as np
@@ -74,8 +74,8 @@ class Examples:
         """So many new ones."""
         global _maker
         _maker = self
-        with multiprocessing.get_context("fork").Pool(os.cpu_count()) as pool:  # which shares the pictures
-            yield from pool.imap(_make, [(seed, number) for number in range(count)])
+        with ProcessPoolExecutor(mp_context=multiprocessing.get_context("fork")) as pool:  # which shares the pictures
+            yield from pool.map(_make, [(seed, number) for number in range(count)])
 
     def filmed(self) -> Iterator[Example]:
         """The films as they are, each frame twice."""
