@@ -2,9 +2,14 @@
 
 import ast
 import re
+import shlex
 
 import pytest
+from click.testing import CliRunner
 
+import clipmill
+from pipelines.commands.main import main
+from tests.synthetic import make_dataset
 from tests.test_imports import ROOT, modules
 
 pytestmark = pytest.mark.quick
@@ -36,3 +41,9 @@ def test_messages_quote_their_arguments() -> None:
 def test_pages_quote_their_arguments() -> None:
     bare = re.compile(_UP_TO_AN_ARGUMENT + r"\{\{(?![^}]*\|shell)")
     assert not [path for path in (ROOT / "pipelines").rglob("*.j2") if bare.search(path.read_text())]
+
+
+def test_the_advice_after_a_correction_is_quoted_once(tmp_path) -> None:
+    root = make_dataset(tmp_path / "take #2", clips=2, media=False)
+    said = CliRunner().invoke(main, ["edit", "crop", str(root), clipmill.open(root)[0].clip_id, "0,0,0.5,1"]).output
+    assert shlex.split(said.rpartition("update them: ")[2])[:3] == ["clipmill", "score", str(root)]

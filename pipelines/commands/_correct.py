@@ -89,7 +89,7 @@ def _report(clips: Clips, done: corrections.Corrected) -> None:
     click.echo(f"change {done.change.number}: {done.change.action}" if done.change else "nothing to change")
     for line in conflict_warnings(done.change.conflicts if done.change else ()):
         click.echo(f"warning: {line}", err=True)
-    dataset, is_stale = shlex.quote(str(clips.dataset)), False
+    is_stale = False
     for clip in (clips[clip_id] for clip_id in done.clip_ids):
         correction = correction_of(clip)
         is_stale |= bool(correction and correction.stale)
@@ -97,7 +97,7 @@ def _report(clips: Clips, done: corrections.Corrected) -> None:
         click.echo(f"{clip.clip_id}  {clip.duration_s:.2f} s, {plural(clip['frames'], 'frame')}  {verdicts}".rstrip())
     if is_stale:
         decision = " --decision default" if "default" in clips.decisions else ""
-        command = f"clipmill score {shlex.quote(dataset)}" + decision
+        command = f"clipmill score {shlex.quote(str(clips.dataset))}" + decision
         click.echo(f"Scores and captions are from before the correction; update them: {command}")
 
 
