@@ -1,5 +1,6 @@
 """What an export for a trainer starts from: the clips that a saved decision keeps."""
 
+from functools import partial
 from typing import Any, NamedTuple
 
 from pipelines.catalog.dataset import Dataset
@@ -25,9 +26,10 @@ class Kept(NamedTuple):
     def warnings(self) -> list[str]:
         """Of scores that saw another crop than the exported one, and of flawed captions."""
         clips, dataset, name = self.clips, self.clips.dataset, self.record["name"]
-        stale = stale_warnings(clips.parts, dataset.clip_schema(), clips.crop_limit, str(dataset), name)
+        stored = partial(clips.parts, stored=True)
+        stale = stale_warnings(stored, dataset.clip_schema(), clips.crop_limit, str(dataset), name)
         edited = open_catalog(dataset).edits.refresh().captions()["clip_id"]
-        flawed = sum(count_unrepaired(part, edited) for part in clips.parts(["clip_id", *CHECKED_COLUMNS], stored=True))
+        flawed = sum(count_unrepaired(part, edited) for part in stored(["clip_id", *CHECKED_COLUMNS]))
         return stale + unrepaired_warning(flawed, str(dataset), name)
 
 

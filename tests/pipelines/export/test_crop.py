@@ -11,13 +11,16 @@ from typing import Any
 import av
 import cv2
 import numpy as np
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
 from curation.clips.cut import cut_clips
 from curation.clips.render import render
+from curation.dataset.schema import CLIPS
 from curation.errors import CannotDecode
 from curation.rules.rules import RulesError, parse_rules
+from curation.scoring.column import SCORED_ON
 from curation.video.decode import decode
 from curation.video.frames import FilmFrames
 from curation.video.planes import stored_planes
@@ -26,6 +29,7 @@ from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.queries.preset_preview import clean_preview
+from pipelines.catalog.verdicts.stale import recorded
 from pipelines.job import closing
 from pipelines.job.saved_rules import saved_rules
 from pipelines.job.status.live import Progress
@@ -33,6 +37,7 @@ from pipelines.job.steps import Job
 from pipelines.report.page import write_report
 from pipelines.spec import parse_spec
 from pipelines.spec.presets import with_preset
+from pipelines.trainers.kept import open_kept
 from tests.curation.clips.clip_proof import span
 from tests.curation.clips.deliveries import cropped, delivery_of
 from tests.media.encode import make_film
@@ -129,6 +134,16 @@ def test_a_trainer_export_replaces_whole_clips_by_repaired_ones(root: Path, trai
     for clips, flawed in ((whole, True), (whole.filter({"crop": "auto"}), False)):
         (path,) = Path(clips.export(root.parent / "out", trainer, **options)).rglob("*.mp4")
         assert has_flaws(path.read_bytes()) == flawed
+
+
+def test_scores_of_the_delivered_crop_are_not_stale_for_a_trainer(root: Path) -> None:
+    rows = pq.read_table(root / "clips").to_pylist()
+    rows[0] |= {score + SCORED_ON: "0,18,224,108" for score in recorded(CLIPS)}
+    pq.write_table(pa.Table.from_pylist(rows, CLIPS), root / "clips/part-00000.parquet")
+    decide(str(root), {"crop": "auto"}, "repaired")
+    decide(str(root), {}, "whole")
+    assert "stale" not in " ".join(open_kept(str(root), "repaired").warnings())
+    assert "1 clip has stale scores" in open_kept(str(root), "whole").warnings()[0]
 
 
 @pytest.mark.parametrize(
