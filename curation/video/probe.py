@@ -147,6 +147,8 @@ def _indexed(path: str | Path, times: np.ndarray | None, audio_track: int | str 
         last = int(durations[-1]) or (
             int(np.median(np.diff(pts))) if len(pts) > 1 else round(1 / nominal / stream.time_base)
         )
+        if audio_track is None and stream.duration and stream.frames == len(pts):
+            last = stream.duration - int(pts[-1] - pts[0])  # behind B-frames, its packet does not say that it is held
         pixel_format = context.format
         pixels, size = pixel_format.name if pixel_format else "", (context.width, context.height)
         first = first_frame(context, entries)  # PyAV exposes the display matrix on frames only

@@ -2,6 +2,7 @@
 
 import io
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import av
@@ -11,10 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.clips import _delivered_frames
-from curation.clips.clip import Stretch
+from curation.clips.clip import ClipSpan, Stretch
+from curation.clips.cut import cut_clips
 from curation.clips.delivery import BOX_COLUMNS, Box, Distinct, boxes, plan_delivery
 from curation.clips.encode import PieceEncoder
 from curation.clips.render import render, render_frames, render_pieces
+from curation.video.probe import probe
 from tests.curation.clips.deliveries import delivery_of
 from tests.pipelines.export.cropping import SIDES, footage
 
@@ -114,3 +117,14 @@ def test_a_clip_for_a_model_has_the_same_colors_in_bt601(tags: str) -> None:
     with av.open(io.BytesIO(made)) as video:
         frame = next(video.decode(video=0))
     assert (frame.colorspace, frame.color_range) == (6, 1)
+
+
+def test_a_last_frame_that_is_held_stays_so_behind_b_frames(tmp_path: Path) -> None:
+    path = tmp_path / "gap.mp4"
+    path.write_bytes(footage(r"setpts=PTS+gte(N\,25)*0.3/TB", "-fps_mode vfr -g 25 -b_strategy 0 -bf 2"))
+    info = probe(path)
+    (clip,) = cut_clips(info, [ClipSpan(int(info.pts[0]), int(info.pts[25]), 0, 25, shot=0)])
+    delivery = delivery_of(clip.data, (0, 0, 128, 64))
+    assert delivery.rate_fps < 20
+    with av.open(io.BytesIO(render(clip.data, delivery))) as video:
+        assert video.streams.video[0].average_rate == pytest.approx(delivery.rate_fps)
