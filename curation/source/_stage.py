@@ -250,9 +250,10 @@ def _with_damage(outcome: dict[str, Any], shots: _Shots) -> dict[str, Any]:
         return outcome
     message = f"{lost_s:.1f} s cut out, damaged at {shots.info.times_s[cuts[0].start_frame]:.1f} s"
     has_reason = outcome["reason"] not in (None, "no_clips")
+    names_a_loss = outcome["lost_error_s"] > 0 or outcome["reason"] == "truncated"  # `interlaced` is only a note
     return outcome | {
         "status": outcome["status"] if outcome["clips"] or has_reason else "failed",
-        "reason": outcome["reason"] if has_reason else "damaged_frames",
+        "reason": outcome["reason"] if names_a_loss else "damaged_frames",
         "message": "; ".join(filter(None, (outcome["message"], message))),
         "lost_transition_s": outcome["lost_transition_s"] - lost_s,
         "lost_error_s": outcome["lost_error_s"] + lost_s,

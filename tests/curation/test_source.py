@@ -208,6 +208,14 @@ def test_bit_errors_are_cut_out_and_named(tmp_path: Path) -> None:
     assert 0 < row["lost_error_s"] <= 60 / 25 < row["kept_s"] / 2 + 0.1
 
 
+def test_damage_is_the_reason_rather_than_a_note(tmp_path: Path) -> None:
+    path = make_film(tmp_path / "a.mp4", (Shot("bikes.1", 60), Shot("bikes.3", 60), Shot("bunny", 60)), crf=16).path
+    damage(path, at_frame=90)
+    _, row = run(path.rename(tmp_path / "a.avi"))
+    assert row["reason"] == "damaged_frames"
+    assert "avi" in row["message"].partition(";")[0]
+
+
 def gray_frames(source: Any) -> np.ndarray:
     with av.open(source) as container:
         return np.stack([frame.to_ndarray(format="gray") for frame in container.decode(video=0)]).astype(np.float32)
