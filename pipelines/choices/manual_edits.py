@@ -17,6 +17,7 @@ from pipelines.catalog.decisions.files import (
     saved_name,
     write_decision,
 )
+from pipelines.catalog.decisions.given_rules import later_stages
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.rows.journal import (
     CAPTION,
@@ -195,7 +196,10 @@ class Chosen(NamedTuple):
 
 
 def choose(dataset: Dataset, scores: Scores, name: str, choices: Mapping[str, str]) -> Chosen:
-    """Save manual choices into a decision, beside those that it has. A dataset's first decision is created."""
+    """Save manual choices into a decision, beside those that it has. A dataset's first decision is created.
+
+    Its `later_stages` follow a drop, and its withdrawal.
+    """
     with transaction(dataset):
         name = saved_name(dataset, name) or name
         rules, warning = Rules(), ""
@@ -207,6 +211,10 @@ def choose(dataset: Dataset, scores: Scores, name: str, choices: Mapping[str, st
         rules, before = with_manual(rules, choices)
         decision = write_decision(dataset, scores, rules, name)
         restate(dataset, DECISION + name, choices.keys())
+        drops = {key: "" for key in choices if before[key] == "drop"}
+        drops |= {key: choice for key, choice in choices.items() if choice == "drop"}
+        for later in later_stages(dataset, name) if drops else ():
+            warning = "; ".join(filter(None, [warning, choose(dataset, scores, later, drops).warning]))
         kept = [clip_id for clip_id, choice in choices.items() if choice == "keep"]
         if kept and (pruned := count_pruned(open_catalog(dataset).edits.refresh(), kept)):
             lost = f"`clipmill prune` has deleted the video of {pruned} of these clips, so exports leave it out"

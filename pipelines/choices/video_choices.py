@@ -15,6 +15,7 @@ from curation.rules.repairs import limit_of, masks_overlays
 from curation.rules.rules import parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision, saved_name
+from pipelines.catalog.decisions.given_rules import later_stages
 from pipelines.catalog.decisions.row_updates import saved_rows
 from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.rows.corrected_overlays import is_centred_in, mark_field, mark_sides, sides_of
@@ -76,9 +77,12 @@ def choose_videos(dataset: Dataset, clip_ids: Sequence[str], decision: str, choi
             manual_edits.choose(dataset, scores, name, {})
         rules = parse_rules(read_decision(dataset, name), scores=scores.filterable)
         ids = clips_of_videos(catalog.edits.refresh(), clip_ids)
-        manual_edits.with_manual(rules, dict.fromkeys(ids, choice))  # refuses too many
+        _, before = manual_edits.with_manual(rules, dict.fromkeys(ids, choice))  # refuses too many
+        fields = {DECISION + name: choice or None}
+        for later in later_stages(dataset, name) if "drop" in (choice, *before.values()) else ():
+            fields[DECISION + later] = choice if choice == "drop" else None
         action = f"{choice or 'reset'} in decision {name}"
-        return clip_changes.choose_for_videos(dataset, action, ids, {DECISION + name: choice or None})
+        return clip_changes.choose_for_videos(dataset, action, ids, fields)
 
 
 def repairs_words(edits: Edits, change: Change, decision: str) -> str:

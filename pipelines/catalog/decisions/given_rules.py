@@ -60,9 +60,7 @@ def with_job_rules(preset: str, rules: Rules, dataset: Dataset, scores: Scores, 
     """
     if preset not in presets.LATER_STAGES:
         return rules
-    name = "default"
-    with suppress(FileNotFoundError, ValueError, KeyError, TypeError):  # a merged dataset has no job
-        name = read_yaml(read_migrated(dataset.storage, "job.yaml"))["decision"]["name"]
+    name = _job_decision(dataset)
     if not saved_name(dataset, name):
         return rules
     job, data = parse_rules(read_decision(dataset, name), scores=scores.filterable), presets.read(preset)
@@ -74,6 +72,18 @@ def with_job_rules(preset: str, rules: Rules, dataset: Dataset, scores: Scores, 
     if set(combined.rules) != set(rules.rules):
         say(f"preset {preset}: added to the rules of the job's decision {name}")
     return combined
+
+
+def later_stages(dataset: Dataset, name: str) -> list[str]:
+    """Return the saved decisions that leave out what a person drops in this one."""
+    later = [each for each in names(dataset) if each in presets.LATER_STAGES and each != name]
+    return later if later and name == _job_decision(dataset) else []
+
+
+def _job_decision(dataset: Dataset) -> str:
+    with suppress(FileNotFoundError, ValueError, KeyError, TypeError):  # a merged dataset has no job
+        return str(read_yaml(read_migrated(dataset.storage, "job.yaml"))["decision"]["name"])
+    return "default"
 
 
 def rules_of_data(data: Any, dataset: Dataset, scores: Scores, say: Say, base: Rules | None = None) -> Rules:

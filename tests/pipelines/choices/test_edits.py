@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+import clipmill
 from curation.dataset.column_reader import SchemaError
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
@@ -181,3 +182,21 @@ def test_forget_erases_a_clip_from_the_history_and_damage_is_named(dataset: Data
     dataset.storage.write("edits/00000002.parquet", b"torn")
     with pytest.raises(SchemaError, match=r"edits/00000002\.parquet is damaged"):
         export(dataset, "default")
+
+
+@pytest.mark.parametrize("whole_videos", [False, True])
+def test_a_drop_in_the_jobs_decision_reaches_the_saved_tier(dataset: Dataset, whole_videos: bool) -> None:
+    def kept(name: str) -> set[str]:
+        return {clip.clip_id for clip in clipmill.open(str(dataset), name)}
+
+    clips, everything = clipmill.open(str(dataset)), kept("default")
+    for name in ("finetune", "other"):
+        clips.decide({}, name)
+    clips[:1].drop(whole_videos=whole_videos)
+    assert kept("finetune") == kept("default") < kept("other")
+    clips[:1].reset(whole_videos=whole_videos)
+    assert kept("finetune") == everything
+
+    clips[:1].drop("finetune")
+    clips[:1].keep(whole_videos=whole_videos)
+    assert kept("finetune") < kept("default") == everything
