@@ -145,7 +145,7 @@ def test_a_video_gets_what_only_its_copy_says(tmp_path: Path, videos: list[bytes
         run(folder, out)
     filled(folder, {"b.txt": b"cars", "b.json": b'{"stars": 1, "license": "CC0"}'})
     columns, expected = ("caption_source", "stars", "license"), [(30, "cars", 5, "CC0")]
-    assert run(folder, out, *columns) == (expected, ["a.mp4"])
+    assert run(folder, out, *columns) == (expected, ["a.mp4"] if arrives == "with it" else [])
     assert run(folder, out, *columns) == (expected, [])
     assert run(filled(folder, {"c.mp4": videos[0], "c.txt": b"other"}), out, *columns) == (expected, [])
     assert [row["status"] for row in rows(Dataset(out)).values()] == ["ok", "duplicate", "duplicate"]

@@ -103,7 +103,8 @@ def test_a_video_whose_gated_column_changes_is_curated_again(folder):
 def test_the_similarity_is_that_of_the_new_caption(folder, tmp_path, expensive):
     from tests.curation import tiny_open_clip
 
-    models = {"roles": {"similarity": str(tiny_open_clip.folder(tmp_path / "clip", tiny_open_clip.CLIP))}}
+    weights = str(tiny_open_clip.folder(tmp_path / "clip", tiny_open_clip.CLIP))
+    models = {"roles": {"similarity": {"implementation": "clip_vit_l14_openai", "weights": weights}}}
     settings = PLAIN | {"models": models, "scores": PLAIN["scores"] | {"expensive": expensive}}
     (folder / "a.txt").write_text("a cat")
     before, _ = run(job(folder, tmp_path / "out", **settings), may_read_videos=True)
