@@ -249,8 +249,10 @@ def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Siz
     """What is asked, else the size that the folder was written with."""
     if order.max_sizes is not None and (order.max_sizes < 1 or order.exact_size is not None):
         raise DatasetError("--max-sizes takes a number from 1 up, and does not go with --exact-size")
+    step = model.size_step_px
+    if order.size is not None and math.prod(order.size) < step * step:
+        raise DatasetError(f"the size is too small: {order.trainer} takes at least {step}x{step} for {model.name}")
     if order.exact_size is not None:
-        step = model.size_step_px
         if order.size is not None:
             raise DatasetError("give --size or --exact-size, not both")
         if any(side < step or side % step for side in order.exact_size):

@@ -130,6 +130,9 @@ def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Reco
         OSError: it cannot be read.
     """
     out, there = Destination(folder), None
+    for path in (out.path, *out.path.parents) if out.storage.is_local else ():
+        if path.is_file():
+            raise DatasetError(f"{path} is a file: name a folder for the export")
     if (text := out.text(RECORD)) is not None:
         try:
             there = parse_record(Record, text, RECORD, key="version")

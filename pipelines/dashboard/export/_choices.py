@@ -116,7 +116,7 @@ def _number(field: str, text: str) -> int:
 def _size(text: str) -> Size | None:
     if not text.strip():
         return None
-    found = re.fullmatch(r"\s*([1-9][0-9]{0,4})\s*[x×]\s*([1-9][0-9]{0,4})\s*", text)
+    found = re.fullmatch(r"\s*([1-9][0-9]{0,4})\s*[xX×]\s*([1-9][0-9]{0,4})\s*", text)
     if found is None:
         raise DatasetError(f"Size: give width and height, as in 832x480, not {text!r}")
     return int(found[1]), int(found[2])

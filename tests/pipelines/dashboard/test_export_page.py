@@ -344,6 +344,15 @@ def test_nothing_is_written_or_dropped_that_was_not_shown(http: TestClient, data
     assert not (dataset / "exports").exists()
 
 
+def test_a_file_as_the_folder_and_a_size_that_no_clip_can_have_are_refused(page: Page, dataset: Path) -> None:
+    page.locator("[name=size]").fill("1X1")
+    expect(page.locator("#summary")).to_contain_text("takes at least 16x16")
+    page.locator("[name=size]").fill("")
+    page.locator("[name=folder]").fill(f"{dataset}/job.yaml/set")
+    expect(page.locator("#summary")).to_contain_text("job.yaml is a file: name a folder")
+    expect(page.locator("#write")).to_be_disabled()
+
+
 def test_bad_choices_are_named(http: TestClient, dataset: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     problems = {
         "Frames: ": {"frames": "33,long"},
