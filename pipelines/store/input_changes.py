@@ -107,7 +107,7 @@ def _clips_by_source(
 
 def _new_rows(clips: list[Row], given: Given, names: list[str], lasting: Collection[str]) -> list[Row] | None:
     """Return each clip's values, or None if its span cannot be told. `lasting`: columns that are never cleared."""
-    entries = _entries_of(clips, given.entries or [Entry(None, {})])
+    entries = _entries_of(clips, given.with_defaults({}).entries)  # as a worker takes them: without passwords
     if entries is None:
         return None
     rows = []

@@ -90,6 +90,15 @@ def test_a_corrected_list_gives_what_a_new_dataset_gets(folder, spans):
     assert not differences(run(listed("new", "lion", 1.5), may_read_videos=True)[0], corrected)
 
 
+def test_a_new_column_brings_no_password_into_the_dataset(folder):
+    spec = job(folder, folder.parent / "out", **PLAIN)
+    run(spec, may_read_videos=True)
+    (folder / "a.json").write_text('{"poster": "https://ann:hunter2@example.org/a.jpg"}')
+    poster = run(spec)[0][0]["poster"]
+    assert poster.endswith("example.org/a.jpg")
+    assert "hunter2" not in poster
+
+
 def test_a_video_whose_gated_column_changes_is_curated_again(folder):
     (folder / "list.csv").write_text("uri,caption,n\na.mp4,a cat,1\n")
     spec = job(folder / "list.csv", folder.parent / "out", gates={"n": {"min": 2}}, **PLAIN)
