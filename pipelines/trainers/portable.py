@@ -36,7 +36,7 @@ class PortableExport:
     def __init__(self, dataset_name: str, order: Order, plan: ExportPlan, folder: Path) -> None:
         self._trainer, self._model = _trainer(order), model_of(order)
         self._record = open_folder(folder, self._trainer, self._model.name if self._model else None)
-        self.name = f"{dataset_name}-{folder.name}"
+        self.name = f"{dataset_name}-{folder.name}".replace("[", "(").replace("]", ")")  # see `reads_patterns`
         self._out = _Unpacked(folder, self.name)
         self.stale = why_stale(self._record.made_from, plan.made_from)
 

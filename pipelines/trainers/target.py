@@ -175,6 +175,8 @@ class Trainer:
     """Drops or repeats the clips of a bucket that does not fill a batch, so its clips share sizes where they can."""
     reads_masks: bool = False
     """Leaves the pixels under a video's mask image out of the loss. Other trainers get no clip that has a mask."""
+    reads_patterns: bool = False
+    """Takes the folder's path for a glob, and so finds nothing below `Show [2020]`."""
 
     def at_batch_size(self, batch_size: int) -> "Trainer":
         """Only for a trainer that has one."""
@@ -196,6 +198,8 @@ class Trainer:
             return shlex.quote(path) if found[1] == "'" else json.dumps(path, ensure_ascii=False)
 
         step = re.sub(r"""(['"])\{folder\}(.*?)\1""", quoted, self.start)
+        if self.reads_patterns and "[" in str(out):
+            return "export to a folder without [ in its path: its reader takes that for a pattern, and finds no clip"
         if out.storage.is_local:
             return step
         source, copy = shlex.quote(str(folder)), shlex.quote(f"./{out}")

@@ -49,4 +49,5 @@ TRAINER = Trainer(
     'datasets.load_dataset("videofolder", data_dir="{folder}")',
     keeps_sound=True,
     as_cut=True,
+    reads_patterns=True,
 )

@@ -32,4 +32,5 @@ TRAINER = Trainer(
     _models("wan", "hunyuan-video", "hunyuan-video-1.5", "kandinsky-5", "minimax-h3"),
     configure,
     "give --dataset_config '{folder}/dataset.toml' to musubi-tuner's scripts that cache latents and text, and train",
+    reads_patterns=True,
 )

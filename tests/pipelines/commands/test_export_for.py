@@ -12,7 +12,10 @@ import pytest
 from click.testing import CliRunner
 
 from curation.storage.storage import Storage
+from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
+from pipelines.trainers.portable import PortableExport
+from pipelines.trainers.run import Order, preview
 from tests.pipelines.decisions import decide
 from tests.synthetic import Row, make_dataset, mp4
 
@@ -73,6 +76,15 @@ def test_the_next_step_can_be_pasted(root: Path, tmp_path: Path) -> None:
     assert (call[3], call[-1]) == (str(tmp_path / AWKWARD), "FLAGS")
     said = export(root, "diffusion-pipe", tmp_path / "2" / AWKWARD)
     assert Path(tomllib.loads(said.partition("next: set ")[2].partition(" in diff")[0])["dataset"]).exists()
+
+
+@pytest.mark.parametrize("trainer", ["musubi-tuner", "folder"])
+def test_a_reader_of_patterns_is_not_sent_to_a_folder_with_brackets(root: Path, tmp_path: Path, trainer: str) -> None:
+    folder, order = tmp_path / "Show [2020]", Order(trainer)
+    assert "next: export to a folder without [" in export(root, trainer, folder)
+    download = PortableExport(folder.name, order, preview(Dataset(root), order, str(folder)), folder)
+    assert "[" not in download.name
+    assert download.name in download.next_step
 
 
 def test_simpletuner_repeats_only_buckets_smaller_than_a_batch(root: Path, tmp_path: Path) -> None:
