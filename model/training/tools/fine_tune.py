@@ -142,8 +142,11 @@ def fine_tune(
     parse_config(_run_file(stages, usual, head), f"--from {start}")  # refuses what this model cannot learn
     of_model = {"motion": family_class(family).needs_motion, "resample": family_class(family).resamples}
     made.missing += to_export
-    of_clips = f"; the clips are those of the {_with_clips(name, _decisions(Storage(dataset)))}" if exports else ""
+    records = _decisions(Storage(dataset)) if exports else {}
+    of_clips = f"; the clips are those of the {_with_clips(name, records)}" if exports else ""
     made.notes.append(f"{start} is of the family {family}{of_clips}")
+    if decision is None and "finetune" in records.keys() - {name}:
+        made.notes.append(f"`--finetune finetune` takes the {_with_clips('finetune', records)} instead")
     if not to_export:
         table = SampleTable.open(redirected_data(DataConfig(shards=tuple(shards))).shards)
         stages = [

@@ -167,6 +167,13 @@ def test_photos_alone_train_a_lora_whose_validation_makes_videos(wan):
     assert "**Trigger word:** `mine`" in (lora / "README.md").read_text()
 
 
+def test_a_saved_tier_for_fine_tuning_is_offered():
+    start = ("--from", "Wan-AI/Wan2.2-TI2V-5B-Diffusers")
+    assert "--finetune finetune" not in recipe(*start).stderr
+    decide(Path("dataset"), "finetune")
+    assert "`--finetune finetune` takes the decision finetune (" in recipe(*start).stderr
+
+
 def test_what_is_missing_is_named_with_its_commands():
     decide(Path("dataset"), "bare")
     arguments = ("--from", "Wan-AI/Wan2.2-TI2V-5B-Diffusers", "--finetune", "bare")
