@@ -42,9 +42,9 @@ def upload_videos(bucket: str, folder: Path) -> None:
         storage.write(f"videos/{name}.txt", name.encode())
 
 
-def clipmill(*words: str) -> str:
+def clipmill(*words: str, code: int = 0) -> str:
     result = CliRunner().invoke(main, words, catch_exceptions=False)
-    assert result.exit_code == 0, result.output
+    assert result.exit_code == code, result.output
     return result.output
 
 
@@ -65,7 +65,8 @@ def test_videos_are_curated_recognised_and_removed_under_any_spelling(any_bucket
         curate(job(f"{any_bucket}/videos", out))
     assert captions(out) == NAMES
 
-    clipmill("remove", out, f"{other}/videos/plain.mp4", "--yes")
+    said = clipmill("remove", out, f"{other}/videos/plain.mp4", "--yes", code=1)
+    assert "why?.mp4: the same footage" in said  # the films are of one shot
     sources = Dataset(out).sources()
     (tmp_path / "list.txt").write_text("".join(f"{other}/videos/{name}.mp4\n" for name in NAMES))
     inputs = {"uris": [str(tmp_path / "list.txt"), f"{canonical(any_bucket)}/videos"]}

@@ -206,7 +206,8 @@ def test_no_late_task_of_a_job_a_takedown_or_a_trainers_folder_changes_anything(
     with in_process():
         dataset = curate(job(videos, tmp_path / "out/data"))
     export_for(dataset, Order("folder", caption="none", trigger="word"), tmp_path / "out/folder")
-    clipmill.remove(dataset.storage.root, min(videos.iterdir()))
+    with pytest.raises(clipmill.DatasetError, match="the same footage"):  # the films are of one shot
+        clipmill.remove(dataset.storage.root, min(videos.iterdir()))
     assert all(held_tasks[name] for name in ("_write_file", "_delete_now", "write_shard", "_write_task")), held_tasks
     assert not verify(dataset).problems
 
