@@ -29,12 +29,12 @@ _dry_run = click.option("--dry-run", is_flag=True, help="Show what would be dele
 @on_address
 @plainly
 def remove_command(dataset: str, sources: tuple[str, ...], yes: bool, dry_run: bool, address: str | None) -> None:
-    """Remove videos from DATASET: from its own files, and from the latents and validation videos made of them.
+    """Remove videos from DATASET: from its own files, and from the exports, latents and samples made of them.
 
     SOURCE is a path or URL, a file name, a pattern such as '*/trailers/*', a source_id, or the clip_id of one of the
     video's clips. The video is listed in DATASET/removed.jsonl, so that `clipmill curate` does not add it again.
-    What remains is named: the video file unless it was uploaded, folders that were exported elsewhere, and trained
-    weights.
+    What remains is named: the video file unless it was uploaded, and trained weights.
+    The exit code is 1 if a copy of the footage remains.
 
     The video is also removed from the parts of a merged dataset, and from the datasets that were merged from DATASET.
     """
