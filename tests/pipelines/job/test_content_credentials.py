@@ -139,8 +139,9 @@ def test_a_job_stores_and_counts_declarations_and_the_manuals_rule_drops_generat
     for name, video in videos.items():
         (folder / f"{name}.mp4").write_bytes(video)
     out, shown = tmp_path / "out", []
+    inputs = {"uris": [str(folder)], "opt_out": "record"}
     with in_process():
-        dataset = curate(job(folder, out, scores={"text": "off", "motion": "off"}), show=shown.append)
+        dataset = curate(job(folder, out, input=inputs, scores={"text": "off", "motion": "off"}), show=shown.append)
     stored = {row["c2pa_source_type"]: row["source_uri"] for row in dataset.clips().to_pylist()}
     assert stored == {name: str(folder / f"{name}.mp4") for name in videos}
     assert any("1 video opt out" in each for each in shown[-1].warnings)
