@@ -24,7 +24,8 @@ function fieldsNow() {
 // A refusal names its field by its label, and marks it.
 function refuse(error) {
   const causes = Object.entries(error.faults ?? {}).map(([key, cause]) => {
-    const field = document.getElementById(FIELD_OF_KEY[key] ?? key) ?? (key && form.querySelector(`[data-key$="${CSS.escape(KEY_IN_COPY[key] ?? key)}"]`));
+    const ofStages = key ? [...form.querySelectorAll(`[data-key$="${CSS.escape(KEY_IN_COPY[key] ?? key)}"]`)] : [];
+    const field = document.getElementById(FIELD_OF_KEY[key] ?? key) ?? ofStages.find(isFilled) ?? ofStages[0];
     if (!field?.labels?.length) return key ? error.message : cause;
     field.ariaInvalid = true;
     field.closest("details")?.toggleAttribute("open", true);

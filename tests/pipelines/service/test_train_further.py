@@ -276,6 +276,11 @@ def test_training_further_lengthens_both_experts_and_never_fails_a_finished_run(
     assert user.service.state("mine") == "succeeded"
     user.looks.at(page, "not-further")
 
+    page.get_by_role("link", name="Start a copy").click()
+    page.get_by_text("Model, size and LoRA").click()
+    user.fill(**{"stages.1.size": "40x40"})
+    user.is_refused("^Size of low-noise, width × height: 40x40")
+
 
 def test_only_steps_that_will_still_be_there_can_be_tried(user: User) -> None:
     user.open_form("wan")
