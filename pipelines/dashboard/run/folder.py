@@ -114,7 +114,10 @@ class RunFolder:
     def notices(self, stage: Stage) -> list[str]:
         """Return what the stage's log has warned of."""
         with suppress(FileNotFoundError):
-            lines = self.storage.read(f"{stage.folder}/{NOTICES}").decode(errors="replace").splitlines()
+            text = self.storage.read(f"{stage.folder}/{NOTICES}").decode(errors="replace")
+            if around := self.storage.url().rpartition("/")[0]:  # the service's datasets lie there too
+                text = text.replace(f"{around}/", "")
+            lines = text.replace("replaced: sample ", "skipped the sample ").splitlines()
             return [in_page_words(line.removeprefix(f"{stage.name}: ")) for line in lines]
         return []
 

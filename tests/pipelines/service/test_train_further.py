@@ -126,7 +126,7 @@ def test_a_run_starts_from_a_downloaded_step_and_from_one_that_stays(user: User,
     with page.expect_download() as download:
         page.locator("#saved figure[data-step='2']").get_by_role("link").click()
     with tarfile.open(download.value.path()) as tar:
-        tar.extractall(tmp_path / "films", filter="data")
+        tar.extractall(tmp_path / "films")
     user.looks.at(page, "run")
 
     user.open_form()
@@ -260,6 +260,7 @@ def test_training_further_lengthens_both_experts_and_never_fails_a_finished_run(
     user.train("mine")
     page.get_by_role("button", name="high-noise").click()
     expect(page.locator("#notices")).to_contain_text(re.compile(r"cut\.jpg.*truncated"), timeout=PATIENCE_MS)
+    expect(page.locator("#notices")).to_contain_text("skipped the sample cut.jpg of corpus/photos")
     expect(page.locator("#notices")).to_contain_text("a validation video of step 6 could not be written")
     user.looks.at(page, "notes")
 
