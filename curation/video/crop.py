@@ -1,6 +1,8 @@
 """The crop that a container asks of players: `clap` in MP4 and MOV, `PixelCrop` in Matroska.
 
 Decoders know nothing of it; they apply only the crop in the bitstream, and its left margin only in part.
+
+The crop is ignored if it leaves less than 16 pixels, or if the format changes within the file.
 """
 
 from typing import NamedTuple

@@ -1,4 +1,8 @@
-"""The tables of captions among a job's uploads, read as the job reads them, and written again with other rows."""
+"""The tables of captions among a job's uploads, read as the job reads them, and written again with other rows.
+
+A table that gains or loses rows is written again as CSV or TSV if that keeps its meaning, and otherwise as
+`NAME.jsonl`. One whose name a job does not look for is stored as `metadata.*`.
+"""
 
 import csv
 import io
