@@ -153,14 +153,15 @@ class Ablation:
 def mistakes_in_video(video: Labels, rows: Rows) -> int:
     """Count the delivered clips with a fault, and the usable ones that are lost."""
     from_s, until_s = labelled_s(video)
-    exported = [_delivered(row) for row in rows if not row["reasons"]]
+    exported = [planned_delivery(row) for row in rows if not row["reasons"]]
     exported = [clip for clip in exported if from_s < (clip.start_s + clip.end_s) / 2 < until_s]
     faulty = [clip for clip in exported if clean.faults(clip, video) - {"unlabelled"}]
     lost = [cause for cause, _ in clean.losses(exported, rows, video) if "kept with" not in cause]
     return len(faulty) + len(lost)
 
 
-def _delivered(row: dict[str, Any]) -> Delivered:
+def planned_delivery(row: dict[str, Any]) -> Delivered:
+    """Return the frames and the rectangle that an export takes from a stored clip."""
     delivery = plan_delivery(row, MAX_LOSS)
     left, top, width, height = delivery.box
     sides = zip((left, top, left + width, top + height), (row["width"], row["height"]) * 2, strict=True)

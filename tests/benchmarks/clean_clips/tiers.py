@@ -1,10 +1,11 @@
 """The measures of clean.py for both tiers, on datasets that were curated from its videos with default settings.
 
-    python -m tests.benchmarks.clean_clips.tiers FOLDER WORK DATASET... [--part tuning] [--each]
+    python -m tests.benchmarks.clean_clips.tiers FOLDER WORK DATASET... [--part tuning] [--each] [--no-pixels]
 
 The datasets are `hd` and `low-resolution` in the folder that clean.py has named, or that of a job on FOLDER. They get
 the decision `finetune`, whose clips are judged in the job's shards. WORK gets the contact sheets, and lets a second run
-skip finished videos.
+skip finished videos. `--no-pixels` takes seconds: it trusts the stored ranges and crops, so it misses what an export
+does wrong, and it draws no sheets.
 
 For `finetune`, every labelled clip of a video counts, and not only four. A clip is not usable for it if it is
 
@@ -13,16 +14,19 @@ For `finetune`, every labelled clip of a video counts, and not only four. A clip
 """
 
 import argparse
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
+
+import pyarrow.parquet as pq
 
 from curation.rules import presets
 from tests.benchmarks.clean_clips import clean, clean_run
 from tests.benchmarks.clean_clips import clean_labels as labels
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels
 from tests.benchmarks.clean_clips.clean_sheets import write_sheets
+from tests.benchmarks.clean_clips.rule_gains import planned_delivery
 from tests.benchmarks.harness import file_hash, new_parser, of_command
 
 Rows = list[dict[str, Any]]
@@ -59,6 +63,18 @@ def exported(dataset: Path, path: str, video: Labels, work: Path) -> list[Delive
     return [Delivered(**fields) for fields in found.get(path, ())]
 
 
+def _delivered(dataset: Path, videos: dict[str, Labels], options: argparse.Namespace) -> dict[str, list[Delivered]]:
+    kept = {row["clip_id"] for row in clean_run.stored_clips(dataset) if not row["reasons"]}
+    planned = defaultdict(list)
+    for part in sorted(dataset.glob("clips/*.parquet")):
+        for row in pq.read_table(part).to_pylist():
+            if row["clip_id"] in kept and row["source_uri"] in videos:
+                planned[row["source_uri"]].append(planned_delivery(row))
+    if options.no_pixels:
+        return planned
+    return {path: exported(dataset, path, videos[path], options.work) for path in planned}
+
+
 def _rows_by_video(datasets: Sequence[Path], decision: str, videos: dict[str, Labels]) -> dict[str, Rows]:
     rows = [row for dataset in datasets for row in clean_run.stored_clips(dataset, decision)]
     return {path: [row for row in rows if row["source_uri"] == path] for path in videos}
@@ -76,14 +92,21 @@ def _mark_unfit(videos: dict[str, Labels], rows: dict[str, Rows]) -> Counter[str
 
 
 def _print_tier(
-    delivered: dict[str, list[Delivered]], videos: dict[str, Labels], rows: dict[str, Rows], work: Path, *, each: bool
+    tier: str,
+    delivered: dict[str, list[Delivered]],
+    videos: dict[str, Labels],
+    rows: dict[str, Rows],
+    options: argparse.Namespace,
 ) -> None:
-    work.mkdir(exist_ok=True)
-    clean.print_results(delivered, videos, {path: {} for path in videos}, each=each)
+    cameras = {path: clean.tally_camera(rows[path], video) for path, video in videos.items()}
+    clean.print_results(delivered, videos, cameras, each=options.each)
     lost = {path: clean.losses(delivered[path], rows[path], video) for path, video in videos.items()}
     clean.print_losses(lost)
-    write_sheets(lost, work / "lost")
-    clean.print_severe(delivered, videos, work)
+    if not options.no_pixels:
+        work = options.work / tier
+        work.mkdir(exist_ok=True)
+        write_sheets(lost, work / "lost")
+        clean.print_severe(delivered, videos, work)
 
 
 def _options() -> argparse.Namespace:
@@ -93,6 +116,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("datasets", type=Path, nargs="+")
     parser.add_argument("--part", choices=("tuning", "test"), default="test")
     parser.add_argument("--each", action="store_true", help="list the faulty clips")
+    parser.add_argument("--no-pixels", action="store_true", help="judge the stored ranges and crops, not the shards")
     return parser.parse_args()
 
 
@@ -103,19 +127,17 @@ def main() -> None:
     delivered: dict[str, list[Delivered]] = {path: [] for path in videos}
     for dataset in options.datasets:
         of_command("decide", dataset, "--preset", FINETUNE)
-        kept = {row["source_uri"] for row in clean_run.stored_clips(dataset) if not row["reasons"]}
-        for path in sorted(kept & videos.keys()):
-            delivered[path] = exported(dataset, path, videos[path], options.work)
+        delivered |= _delivered(dataset, videos, options)
 
     print("clean")
     rows = _rows_by_video(options.datasets, "default", videos)
-    _print_tier(delivered, videos, rows, options.work / "clean", each=options.each)
+    _print_tier("clean", delivered, videos, rows, options)
 
     rows = _rows_by_video(options.datasets, FINETUNE, videos)
     unfit = _mark_unfit(videos, rows)
     print(f"{FINETUNE}; not usable for it: {unfit['too small']} too small, {unfit['too still']} too still")
     best = {path: [clip for clip in clips if is_kept(clip, rows[path])] for path, clips in delivered.items()}
-    _print_tier(best, videos, rows, options.work / FINETUNE, each=options.each)
+    _print_tier(FINETUNE, best, videos, rows, options)
 
 
 if __name__ == "__main__":
