@@ -78,7 +78,7 @@ class NoCaptions(DatasetError):
 
 
 class NothingKept(DatasetError):
-    """The decision keeps no clip."""
+    """The decision keeps no clip, or none in the split."""
 
 
 @dataclass(frozen=True)
@@ -323,7 +323,7 @@ def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, 
             delivery = plan_delivery(row, limit, masks=masks_overlays(exported.record))
             rows.append(row | delivered_columns(row, delivery) | {"_delivery": delivery, "_split": side})
     if not any(row["_split"] == split for row in rows):
-        raise DatasetError(f"decision {decision!r} has no clip in the split {split!r}; see its rule validation_split")
+        raise NothingKept(f"decision {decision!r} has no clip in the split {split!r}; see its rule validation_split")
     return sorted(rows, key=lambda row: row["clip_id"])
 
 

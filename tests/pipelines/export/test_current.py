@@ -178,6 +178,16 @@ def test_one_split_never_replaces_the_other_in_a_folder(root, tmp_path):
         record.write_text(json.dumps(json.loads(record.read_text()) | {"split": ""}))
 
 
+def test_a_moved_folder_of_an_emptied_split_is_said_to_hold_removed_clips(root, tmp_path):
+    change(root, AFFECTING["validation"])
+    validation = Order("folder", split="validation")
+    found, _ = export_for(Dataset(root), validation, tmp_path / "before")
+    (tmp_path / "before").rename(tmp_path / "set")  # so the takedown does not find it
+    clipmill.remove(root, [clip.row["clip_id"] for clip in found.clips])
+    with pytest.raises(DatasetError, match=r"no clip in the split .* still holds clips of removed videos"):
+        export_for(Dataset(root), validation, tmp_path / "set")
+
+
 def test_a_trainers_cache_loses_dropped_clips_and_old_captions(root, tmp_path):
     order, folder = Order("musubi-tuner", lengths=(17,), size=(64, 32)), tmp_path / "set"
     plan, _ = export_for(Dataset(root), order, folder)
