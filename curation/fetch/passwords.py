@@ -9,6 +9,7 @@ import os
 import re
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ from curation.url_secrets import is_hidden, map_texts, without_passwords
 
 _LOGIN_AND_HOST = re.compile(r"[^/:]*://[^/]*@[^/]*")
 _KEYS_WITH_URLS = ("input", "output")
-_remembered: dict[str, str] = {}  # they hold for this process also where the home folder is read-only
+_remembered: dict[Path, str] = {}  # they hold for this process also where the home folder is read-only
 
 
 class Passwords:
@@ -48,40 +49,61 @@ def hidden_in_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     return {key: map_texts(without_passwords, each) if key in _KEYS_WITH_URLS else each for key, each in spec.items()}
 
 
-def recalled_in_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the data of a job spec with the hidden passwords that this user has given before."""
-    return {key: map_texts(_recalled, each) if key in _KEYS_WITH_URLS else each for key, each in spec.items()}
+def lacking_in_spec(spec: Mapping[str, Any]) -> list[str]:
+    """Return the URLs of a job spec whose password is hidden."""
+    return list(filter(is_hidden, _urls(spec)))
 
 
-def remember_spec(spec: Mapping[str, Any], *, replaces: bool = True) -> None:
-    """Keep the URLs of a job spec that have a password. `replaces`: also where an earlier password is known."""
+def recalled_in_spec(spec: Mapping[str, Any], job: str = "") -> dict[str, Any]:
+    """Return the data of a job spec with the hidden passwords that this user has given before, or for this `job`."""
+    recalled = partial(_recalled, job)
+    return {key: map_texts(recalled, each) if key in _KEYS_WITH_URLS else each for key, each in spec.items()}
 
-    def remember(url: str) -> str:
+
+def remember_spec(spec: Mapping[str, Any], job: str = "", *, replaces: bool = True) -> None:
+    """Keep the URLs of a job spec that have a password.
+
+    Args:
+        job: keep them for this job of a service alone, whose users share one account.
+        replaces: also where an earlier password is known.
+    """
+    for url in _urls(spec):
         stored = without_passwords(url)
-        if stored != url and (replaces or _recalled(stored) == stored):
-            _remember(stored, url)
+        if stored != url and (replaces or _recalled(job, stored) == stored):
+            _remember(_file(job, stored), url)
+
+
+def _urls(spec: Mapping[str, Any]) -> list[str]:
+    found: list[str] = []
+
+    def note(url: str) -> str:
+        found.append(url)
         return url
 
-    map_texts(remember, [spec.get(key) for key in _KEYS_WITH_URLS])
+    map_texts(note, [spec.get(key) for key in _KEYS_WITH_URLS])
+    return found
 
 
-def _remember(stored: str, url: str) -> None:
+def _remember(file: Path, url: str) -> None:
     try:
-        _file(stored).parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        temporary = _file(stored).with_suffix(f".{os.urandom(4).hex()}")  # partitions start at the same time
+        file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        temporary = file.with_suffix(f".{os.urandom(4).hex()}")  # partitions start at the same time
         temporary.touch(mode=0o600)
         temporary.write_bytes(os.fsencode(url))
-        temporary.replace(_file(stored))
+        temporary.replace(file)
     except OSError:
-        _remembered[stored] = url
+        _remembered[file] = url
 
 
-def _recalled(stored: str) -> str:
-    if is_hidden(stored) and stored not in _remembered:
-        with suppress(OSError):
-            return os.fsdecode(_file(stored).read_bytes())
-    return _remembered.get(stored, stored)
+def _recalled(job: str, stored: str) -> str:
+    if not is_hidden(stored):
+        return stored
+    file = _file(job, stored)
+    with suppress(OSError):
+        return _remembered.get(file) or os.fsdecode(file.read_bytes())
+    return stored
 
 
-def _file(stored: str) -> Path:
-    return config_folder() / "passwords" / hashlib.sha256(os.fsencode(stored)).hexdigest()
+def _file(job: str, stored: str) -> Path:
+    key = f"{job} {stored}" if job else stored
+    return config_folder() / "passwords" / hashlib.sha256(os.fsencode(key)).hexdigest()

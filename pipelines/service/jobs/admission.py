@@ -3,10 +3,11 @@
 import os
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from curation.fetch.input_policy import Forbidden, InputPolicy
 from curation.fetch.location import local_path
+from curation.fetch.passwords import lacking_in_spec
 from curation.scoring.custom import installed
 from curation.storage.storage import Storage
 from pipelines.errors import Refused
@@ -64,7 +65,15 @@ def check_scorers(named: Collection[str], allowed: Collection[str]) -> None:
             raise JobError(403, f"spec: scorers: {said}", {"scorers": said})
 
 
+def check_passwords(data: Any) -> None:
+    """Refuse a spec's data with a hidden password: this account may know that password from another user's job."""
+    if isinstance(data, Mapping) and (lacking := lacking_in_spec(data)):
+        said = f"{lacking[0]} has *** in place of its password; give the URL with the password"
+        raise JobError(422, f"spec: input.uris: {said}", {"input.uris": said})
+
+
 def check_inputs(spec: Spec, policy: InputPolicy) -> None:
+    check_passwords({"input": spec.input.model_dump(mode="json", include={"uris"})})
     for uri in spec.input.uris:
         try:
             policy.check(uri)

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 from curation.fetch.input_policy import InputPolicy
+from curation.fetch.passwords import remember_spec
 from curation.fetch.store_urls import distinct
 from curation.runs.files import protect_step
 from curation.runs.sample_files import IMAGE
@@ -27,7 +28,15 @@ from pipelines.inputs.upload_captions import FOLDER as UPLOADS
 from pipelines.inputs.upload_captions import end_upload, is_unfinished, note_unfinished
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob
 from pipelines.job.output import open_output
-from pipelines.service.jobs.admission import Needs, check_inputs, check_models, check_scorers, job_name, least_needs_of
+from pipelines.service.jobs.admission import (
+    Needs,
+    check_inputs,
+    check_models,
+    check_passwords,
+    check_scorers,
+    job_name,
+    least_needs_of,
+)
 from pipelines.service.jobs.holders import check_confirmed, check_may_replace_model
 from pipelines.service.jobs.job_list import Job, JobList
 from pipelines.service.jobs.record import (
@@ -116,6 +125,7 @@ class Jobs(JobList):
         if upload:
             self._check_uploads_are_on()
             data = _with_an_input(data)
+        check_passwords(data)
         try:
             spec = parse_spec(data, "spec")
             name = job_name(spec.output, self.root)
@@ -137,6 +147,7 @@ class Jobs(JobList):
             self._check_free(name)
             try:
                 open_output(spec)
+                remember_spec(spec.model_dump(mode="json"), name)
                 record = Record(name, owner, now(), needs.cpus, gpus=needs.gpus, epoch=secrets.token_hex(4))
                 if upload:
                     record = record.but(wanted="upload")
@@ -376,6 +387,7 @@ class Jobs(JobList):
             every = distinct([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
             try:
                 open_output(spec.with_input(uris=list(every.values())), add=True)
+                remember_spec({"input": list(uris)}, job)
                 end_upload(storage)
             except Refused as error:
                 raise JobError(409, str(error)) from None

@@ -10,6 +10,7 @@ from dataclasses import replace
 from curation.dataset.copies import forget_copy
 from curation.dataset.versions import Versions
 from curation.fetch.input_policy import InputPolicy
+from curation.fetch.passwords import recalled_in_spec
 from curation.runs.files import DATASETS
 from curation.storage.storage import Storage
 from curation.stored_records import parse_record
@@ -90,7 +91,8 @@ class JobStore:
     def spec(self, job: str) -> Spec:
         try:
             where = f"{job}/job.yaml"
-            return parse_spec(read_yaml_text(read_migrated(self.storage(job), "job.yaml"), where), where)
+            data = read_yaml_text(read_migrated(self.storage(job), "job.yaml"), where)
+            return parse_spec(recalled_in_spec(data, job) if isinstance(data, dict) else data, where)
         except (OSError, SpecError) as error:
             raise JobError(500, f"{job}: its spec cannot be read ({error})") from None
 

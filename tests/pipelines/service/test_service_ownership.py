@@ -3,9 +3,15 @@
 import json
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
+
+from curation.fetch.input_policy import InputPolicy
+from pipelines.service.jobs.manager import Jobs
+from pipelines.service.jobs.store import JobError
+from tests.pipelines.fake_ray import FakeRay
 
 FOR_EVERYBODY = {"POST /login", "POST /logout", "POST /d/{name}/browse/image"}
 NEW_JOB = {
@@ -50,3 +56,27 @@ def test_the_owner_writes_the_export_that_the_page_previews(answers: dict[str, A
     assert "--max-sizes 1" in export["command"]
     assert not export["failed"]
     assert export["written"] == export["files"] > 0
+
+
+def test_a_job_gets_only_the_passwords_that_were_given_for_it(tmp_path: Path) -> None:
+    ray, url = FakeRay(), "http://127.0.0.1:9/a.mp4?password={}".format  # nothing is fetched
+    jobs = Jobs(str(tmp_path), ray, InputPolicy.of(["http://127.0.0.1:9"]), limit=2)
+
+    def submit(owner: str, password: str) -> None:
+        jobs.submit({"input": {"uris": [url(password)]}, "output": owner, "scores": {"text": "off"}}, owner)
+
+    submit("bob", "guess")
+    submit("ann", "right")
+    with pytest.raises(JobError, match="in place of its password"):
+        submit("eve", "***")
+    jobs.tick()
+    assert {Path(spec.output).name: spec.input.uris for spec in ray.specs} == {
+        "bob": [url("guess")],
+        "ann": [url("right")],
+    }
+    ray.set("bob", "FAILED", 2)
+    jobs.tick()
+    with pytest.raises(JobError, match="in place of its password"):
+        jobs.add("bob", [url("***")])
+    jobs.add("bob", [url("changed")])
+    assert [set(jobs.spec(job).input.uris) for job in ("bob", "ann")] == [{url("changed")}, {url("right")}]
