@@ -7,7 +7,7 @@ from typing import IO
 
 from PIL import Image
 
-_MOST_MEGAPIXELS = 120  # a phone's 108 are below, and take about 1.5 GB to read
+_MOST_MEGAPIXELS = 120  # a phone's 108 are below, and take 1.3 GB to read
 _MOST_ASPECT = 32  # of the long side to the short one; a panorama has up to 10
 
 warnings.filterwarnings("ignore", category=Image.DecompressionBombWarning)  # Pillow's own begins at 89 megapixels

@@ -113,7 +113,8 @@ export class Picker {
 
   #list() {
     const table = this.node.querySelector("table"), fault = this.node.querySelector(".fault");
-    const asked = this.#listing = this.files.size ? askListing(this.files, this.job, JSON.parse(this.node.dataset.captions)) : null;
+    const asked = this.files.size ? askListing(this.files, this.job, JSON.parse(this.node.dataset.captions)) : null;
+    this.#listing = asked;
     const show = (listing, error) => {
       if (asked !== this.#listing) return;
       listChosen(table, this.files, listing);
