@@ -50,7 +50,7 @@ def clips(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, cli
         clipmill.curate(videos, root, preset="none", progress=False, scores={"text": "off"})
     found = {Path(clip.source_uri).name: clip for clip in clipmill.open(root)}
     assert found.keys() == VIDEOS.keys()
-    assert {clip.codec for clip in found.values()} == set(COPIED_CODECS)
+    assert {clip.stored["codec"] for clip in found.values()} == set(COPIED_CODECS)
     return root, found
 
 
