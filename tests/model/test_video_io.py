@@ -51,7 +51,7 @@ def test_damaged_images_are_named(tmp_path, format):
 def test_an_image_that_would_fill_the_memory_is_refused(tmp_path, monkeypatch):
     Image.new("1", (400, 400)).save(tmp_path / "big.png")
     monkeypatch.setattr(Image, "MAX_IMAGE_PIXELS", 1000)
-    with pytest.raises(VideoFileError, match=r"big\.png: too large .*scale it down"):
+    with pytest.raises(VideoFileError, match=r"big\.png: too large; scale it down to 120 megapixels"):
         read_image(tmp_path / "big.png")
 
 
