@@ -87,6 +87,8 @@ class Owner:
         """Whether the dataset that has exported from there with this one's id is another. Else this one has moved."""
         if _hashed(place) in ("", self._place):
             return False
+        if "/" not in place and not self._has_been_at(place):  # or it was read-only there, and noted nothing
+            return any(key == self._id and self._has_been_at(_hashed(its_place)) for key, its_place in exporters)
         try:
             there = Dataset(place if "/" in place else os.fsdecode(self._dataset.storage.read(f"{_PLACES}/{place}")))
             if there.storage.exists(ID_FILE) and dataset_id(there) == self._id:
@@ -95,6 +97,9 @@ class Owner:
             pass
         # An export takes over all its files at once.
         return any((key, _hashed(its_place)) == (self._id, self._place) for key, its_place in exporters)
+
+    def _has_been_at(self, place: str) -> bool:
+        return place == self._place or (bool(place) and self._dataset.storage.exists(f"{_PLACES}/{place}"))
 
     def _is_this(self, key: str, files: Files, source_uris: Collection[str]) -> bool:
         if _hashed(key) in (self._id, self._place):  # earlier releases recorded the place
