@@ -11,6 +11,7 @@ from typing import Any
 import yaml
 
 from curation.clips.delivery import MAX_LOSS
+from curation.rules import presets
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG, EXTENDS
 from curation.rules.sampling_rules import COPIES
@@ -52,7 +53,8 @@ def find_gaps(spec: Spec, scores: Scores) -> Gaps:
     if not scores.ungated:
         return Gaps()
     preset, decision = version_in(spec.output, spec.decision.preset_name), spec.decision
-    rules = {name: rule for name, rule in preset["rules"].items() if decision.rules.get(name) == rule}
+    of_preset = [*preset["rules"].items(), *presets.read(decision.preset_name)["rules"].items()]
+    rules = {name: rule for name, rule in of_preset if decision.rules.get(name) == rule}
     crops = decision.crop == "auto"
     if crops and "crop" in preset and _CROP not in decision.rules:
         rules = {_CROP: None} | rules
