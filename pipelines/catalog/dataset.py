@@ -48,6 +48,10 @@ class DatasetError(PublicError, ValueError):
     """A dataset or a decision that cannot be used. The message is one plain sentence with the way out."""
 
 
+class Busy(DatasetError):
+    """Another run has locked the tables, or an export's folder."""
+
+
 def is_compacted(name: str) -> bool:
     """Whether a file of `clips/` or `sources/` is one that a compaction wrote, and none of a running job."""
     return re.fullmatch(r"part-\d{5}\.parquet", name) is not None

@@ -16,8 +16,8 @@ from curation.storage.attempts import OWNER, TASKS, Revoked, claimed, revoke_run
 from curation.storage.locks import Held, owned, tidying
 from curation.storage.storage import Storage
 from curation.storage.store_cache import afresh
-from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.tables.locks import Busy, exclusive
+from pipelines.catalog.dataset import Busy, Dataset, DatasetError
+from pipelines.catalog.tables.locks import exclusive
 from pipelines.catalog.tables.unfinished import JOB, MERGE, REMOVAL
 from pipelines.catalog.transaction import transaction
 

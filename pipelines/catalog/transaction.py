@@ -18,10 +18,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from curation.storage.attempts import lost_files, revoke_runs
 from curation.storage.store_cache import afresh, as_listed
 from pipelines import hooks
-from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
+from pipelines.catalog.dataset import Busy, Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.migrations.run import migrate, needs_migration, stored_format
 from pipelines.catalog.tables.commit import finish_compaction
-from pipelines.catalog.tables.locks import UNWRITABLE, Busy, exclusive, tables_locked
+from pipelines.catalog.tables.locks import UNWRITABLE, exclusive, tables_locked
 from pipelines.catalog.tables.unfinished import HELD, JOB, MERGE, PRUNING, REMOVAL, WRITES, check_finished
 
 Show = Callable[[str], None]

@@ -9,8 +9,7 @@ from curation.storage import locks
 from curation.storage.attempts import PREFIX, SPARES, TASKS, is_fenced, revoke_runs
 from curation.storage.locks import owned
 from curation.storage.storage import DESKTOP_FILES, Storage
-from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.tables.locks import Busy
+from pipelines.catalog.dataset import Busy, DatasetError
 
 BYTE_ORDER_MARK = "\ufeff"
 _PARTIAL = ".partial-"  # in the folder itself: trainers take every file beside the clips for a clip

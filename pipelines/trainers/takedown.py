@@ -12,9 +12,8 @@ from typing import NamedTuple
 from curation.storage.attempts import SPARES
 from curation.storage.storage import DESKTOP_FILES, Storage
 from curation.stored_records import NewerFormat, parse_record
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Busy, Dataset
 from pipelines.catalog.tables.identity import ID_FILE
-from pipelines.catalog.tables.locks import Busy
 from pipelines.trainers import _input_columns
 from pipelines.trainers._caches import packed_indexes, unnamed_caches, written_files
 from pipelines.trainers._destination import Destination

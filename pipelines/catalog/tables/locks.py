@@ -12,7 +12,7 @@ from curation.storage.attempts import PREFIX
 from curation.storage.locks import Held, owned, shares_locks
 from curation.storage.storage import Storage
 from curation.storage.store_cache import afresh
-from pipelines.catalog.dataset import DatasetError
+from pipelines.catalog.dataset import Busy
 
 TABLES_LOCK = ".lease.lock"
 _FILE, _FOLDER = ".decisions.lock", "decisions"
@@ -21,10 +21,6 @@ UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES, errno.EPERM
 _threads: dict[str, threading.RLock] = {}  # by dataset
 _held: set[str] = set()
 log = logging.getLogger("clipmill.lease")
-
-
-class Busy(DatasetError):
-    """Another run has locked the tables."""
 
 
 @contextmanager

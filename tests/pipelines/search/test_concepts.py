@@ -120,7 +120,7 @@ def test_clips_and_images_are_examples_and_can_be_taken_back(out, here, tmp_path
         (["cat", "--yes", "0" * 32], "no clip has the id"),
         (["cat", "--yes", "cat.png"], "neither the id of a clip nor an image"),
         (["cat", "--yes", "0" * 32, "--no", "0" * 32], "two different answers"),
-        (["cat", "--text", "a cat", "--decision", "none"], "none"),
+        (["cat", "--text", "a cat", "--decision", "absent"], "absent"),
         (["--text", "a cat"], "give the concept a NAME"),
     ],
 )

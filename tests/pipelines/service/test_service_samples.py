@@ -48,7 +48,8 @@ def listed(service: Service) -> list[dict]:
 
 def png(width: int = 8) -> bytes:
     buffer = io.BytesIO()
-    Image.new("RGB", (width, 8), "red").save(buffer, "PNG", exif=b"Exif\0\0MM\0*\0\0\0\x08\0\0\0\0\0\0private")
+    image = Image.new("RGB", (width, max(8, width // 10)), "red")
+    image.save(buffer, "PNG", exif=b"Exif\0\0MM\0*\0\0\0\x08\0\0\0\0\0\0private")
     return buffer.getvalue()
 
 
