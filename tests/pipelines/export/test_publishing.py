@@ -174,8 +174,9 @@ def test_frames_are_upright_with_square_pixels_and_as_the_json_says(dataset, tmp
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("reader", ["torchcodec exact", "decord"])
+@pytest.mark.parametrize("reader", ["torchcodec exact by-number", "decord"])
 def test_torchcodec_and_decord_read_the_same(dataset, reader, tmp_path):
+    """By time, torchcodec on FFmpeg 5 misses the frames of any video with a variable rate and B-frames."""
     samples = samples_of(dataset / "shards/default")
     for name, (_, mp4) in samples.items():
         (tmp_path / f"{name}.mp4").write_bytes(mp4)

@@ -99,7 +99,7 @@ def upload(page: Page, files: list[Path], looks: Looks) -> None:
     chooser.value.set_files(files)
     page.locator("[name='output']").fill("phone")
     looks.at(page, "chosen")
-    page.locator("[name='decision.preset']").select_option("off")  # test patterns are not clean footage
+    page.locator("[name='decision.preset']").select_option("none")  # test patterns are not clean footage
     page.get_by_text("More: cuts").click()
     page.locator("[name='scores.text.implementation']").select_option("off")
     page.get_by_role("button", name="Submit").click()
