@@ -183,7 +183,11 @@ def test_torchcodec_and_decord_read_the_same(dataset, reader, tmp_path):
     run_in("readers", tmp_path, "python", PROGRAMS / "read_frames.py", *reader.split())
     for name, (row, _) in samples.items():
         read = np.load(tmp_path / f"{name}.npz")
-        check(row, np.split(read["frames"], 2)[0], read["rate_fps"], in_pyav(samples["plain"][1])[0])
+        rate_fps = read["rate_fps"]
+        if name == "variable" and reader != "decord":  # there, its last frame has no duration either
+            assert rate_fps == pytest.approx(row["rate_fps"], rel=1 / row["frames"])
+            rate_fps = row["rate_fps"]
+        check(row, np.split(read["frames"], 2)[0], rate_fps, in_pyav(samples["plain"][1])[0])
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # of stale scores and of two codecs
