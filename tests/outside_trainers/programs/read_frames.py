@@ -6,12 +6,12 @@ from pathlib import Path
 import numpy as np
 
 
-def with_torchcodec(path, order, seek_mode, asked="also-by-time"):
+def with_torchcodec(path, order, seek_mode):
     from torchcodec.decoders import VideoDecoder
 
     video = VideoDecoder(path, dimension_order="NHWC", seek_mode=seek_mode)
     frames = [video.get_frame_at(number) for number in order(len(video))]
-    for frame in frames[len(video) :] if asked == "also-by-time" else ():
+    for frame in frames[len(video) :]:
         assert video.get_frame_played_at(frame.pts_seconds + 0.01).data.equal(frame.data)
     return [frame.data.numpy() for frame in frames], [frame.pts_seconds for frame in frames], video.metadata.average_fps
 

@@ -174,20 +174,15 @@ def test_frames_are_upright_with_square_pixels_and_as_the_json_says(dataset, tmp
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("reader", ["torchcodec exact by-number", "decord"])
+@pytest.mark.parametrize("reader", ["torchcodec exact", "decord"])
 def test_torchcodec_and_decord_read_the_same(dataset, reader, tmp_path):
-    """By time, torchcodec on FFmpeg 5 misses the frames of any video with a variable rate and B-frames."""
     samples = samples_of(dataset / "shards/default")
     for name, (_, mp4) in samples.items():
         (tmp_path / f"{name}.mp4").write_bytes(mp4)
     run_in("readers", tmp_path, "python", PROGRAMS / "read_frames.py", *reader.split())
     for name, (row, _) in samples.items():
         read = np.load(tmp_path / f"{name}.npz")
-        rate_fps = read["rate_fps"]
-        if name == "variable" and reader != "decord":  # there, its last frame has no duration either
-            assert rate_fps == pytest.approx(row["rate_fps"], rel=1 / row["frames"])
-            rate_fps = row["rate_fps"]
-        check(row, np.split(read["frames"], 2)[0], rate_fps, in_pyav(samples["plain"][1])[0])
+        check(row, np.split(read["frames"], 2)[0], read["rate_fps"], in_pyav(samples["plain"][1])[0])
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")  # of stale scores and of two codecs
