@@ -77,7 +77,7 @@ class Uploads:
         record = self._jobs.check_takes_uploads(job)
         storage, checksums = self._jobs.storage(job), checksums or {}
         stored, removed = stored_sizes(storage), _removed_names(storage)
-        needed = Needed(left_out=why_left_out(storage, sizes))
+        needed = Needed(left_out=_why_left_out(sizes, stored, removed))
         for name in sizes:
             if name in needed.left_out:
                 continue
@@ -299,6 +299,10 @@ def _removed_names(storage: Storage) -> set[str]:
 def why_left_out(storage: Storage | None, sizes: Mapping[str, int]) -> dict[str, str]:
     """Return why this job, or any, refuses some of these files, as far as their names and sizes tell."""
     stored, removed = (stored_sizes(storage), _removed_names(storage)) if storage else ({}, set())
+    return _why_left_out(sizes, stored, removed)
+
+
+def _why_left_out(sizes: Mapping[str, int], stored: Mapping[str, int], removed: set[str]) -> dict[str, str]:
     reasons = {
         name: _why_taken(name, size, stored.get(name), removed) or _why_unfit(name, size)
         for name, size in sizes.items()
