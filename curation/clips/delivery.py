@@ -152,6 +152,8 @@ class OutputFormat:
     """Header crops take all four sides, HEVC and trimmed clips. Else only the right and bottom of whole H.264 clips."""
 
 
+CONVERTED_CODEC = "av1"
+"""The one that the codec `auto` does not copy."""
 AS_STORED = OutputFormat()
 FOR_SHARDS = OutputFormat("auto")
 HEADER_CROPS = OutputFormat(header_crop=True, all_sides=True)
@@ -207,7 +209,7 @@ class Delivery:
         if self.format.size or self.format.fps:
             return True
         if self.format.codec == "auto":
-            return self.stored.codec == "av1"
+            return self.stored.codec == CONVERTED_CODEC
         return self.format.codec == "h264" and (self.stored.codec != "h264" or self.stored.tone_mapping == "p3")
 
     @property

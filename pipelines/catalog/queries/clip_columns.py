@@ -107,7 +107,7 @@ def _may_differ(clips: pa.Table, boxes: np.ndarray, limit: float | None) -> np.n
     differs |= np.asarray(clips[CORRECTION].is_valid())
     differs |= np.asarray(clips[delivery.DISPLAY_TRANSFORM].fill_null(False))
     differs |= np.asarray(pc.is_in(clips["tone_mapping"], pa.array(delivery.TONE_MAPPED)))
-    differs |= np.asarray(pc.is_in(clips["codec"], pa.array(["av1"])))
+    differs |= np.asarray(pc.is_in(clips["codec"], pa.array([delivery.CONVERTED_CODEC])))
     if limit is not None:
         rate_fps = floats(clips["rate_fps"])
         differs |= delivery.delivered_rate(rate_fps, floats(clips["true_fps"])) != rate_fps

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.clips.delivery import DISPLAY_TRANSFORM, TONE_MAPPED
+from curation.clips.delivery import CONVERTED_CODEC, DISPLAY_TRANSFORM, TONE_MAPPED
 from curation.dataset.public_rows import count_secrets
 from curation.errors import writing_scratch
 from curation.scorers.captions.scorer import ORIGINALS
@@ -190,7 +190,7 @@ class Survey:
     def of(cls, con: duckdb.DuckDBPyConnection) -> Survey:
         """Of the relation `clips`."""
         names = con.table("clips").columns
-        is_converted = f"codec = 'av1' OR tone_mapping IN {TONE_MAPPED} OR {DISPLAY_TRANSFORM}"
+        is_converted = f"codec = '{CONVERTED_CODEC}' OR tone_mapping IN {TONE_MAPPED} OR {DISPLAY_TRANSFORM}"
         rendered = f"count_if({is_converted} OR correction IS NOT NULL)"
         counts = ", ".join(["count(manual_left)", rendered, *(f"count(c.{quote(name)})" for name in names)])
         ((cropped, changed, *found),) = con.execute(f"SELECT {counts} FROM clips c").fetchall()
