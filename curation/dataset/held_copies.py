@@ -5,7 +5,6 @@ to one file, so damage reaches them all, while a rewrite replaces only one.
 """
 
 import os
-import tarfile
 import zlib
 from collections.abc import Collection
 from contextlib import suppress
@@ -14,11 +13,11 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset.segment import add_member
 from curation.dataset.shard_listing import INDEX, TAR, Entry, shard_id, stored_id
 from curation.dataset.versions import Versions
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
+from curation.storage.tars import BLOCK, TarWriter, parse_header
 
 _MEMBERS = ("mp4", "json", "txt")
 _Row = dict[str, Any]
@@ -29,15 +28,12 @@ def matches_index(storage: Storage, tar: str, index: pa.Table) -> bool:
     with storage.fs.open(storage.path(tar), "rb") as file:
         for row in index.to_pylist():
             for kind in _MEMBERS:
-                file.seek(row[f"{kind}_offset"] - tarfile.BLOCKSIZE)
-                header, content = file.read(tarfile.BLOCKSIZE), file.read(row[f"{kind}_size"])
+                file.seek(row[f"{kind}_offset"] - BLOCK)
+                header, content = file.read(BLOCK), file.read(row[f"{kind}_size"])
                 if zlib.crc32(content) != row[f"{kind}_crc32"]:
                     return False
-                try:
-                    member = tarfile.TarInfo.frombuf(header, "utf-8", "surrogateescape")
-                except tarfile.HeaderError:
-                    return False
-                if (member.name, member.size) != (f"{row['clip_id']}.{kind}", len(content)):
+                member = parse_header(header)
+                if member is None or (member.name, member.size) != (f"{row['clip_id']}.{kind}", len(content)):
                     return False
     return True
 
@@ -87,13 +83,10 @@ class HeldCopies:
             return False
         rows = {stem: _rows_by_clip(storage, stem) for stem in stems}
         try:
-            with (
-                storage.new_file(pooled + TAR) as file,
-                tarfile.open(fileobj=file, mode="w", format=tarfile.USTAR_FORMAT) as tar,
-            ):
+            with storage.new_file(pooled + TAR) as file, TarWriter(file) as tar:
                 for wanted in rows[pooled].values():
                     for kind in _MEMBERS:
-                        add_member(tar, f"{wanted['clip_id']}.{kind}", _find_member(storage, rows, wanted, kind))
+                        tar.add(f"{wanted['clip_id']}.{kind}", _find_member(storage, rows, wanted, kind))
         except LookupError:
             return False
         return True

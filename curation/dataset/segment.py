@@ -7,7 +7,6 @@ settings (names, order, timestamps in the tar are all fixed), so writing a segme
 
 import io
 import json
-import tarfile
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
@@ -19,8 +18,8 @@ import pyarrow.parquet as pq
 from curation.dataset.schema import CLIPS
 from curation.scoring.finished_clip import FinishedClip
 from curation.storage.storage import Storage
+from curation.storage.tars import TarWriter
 
-_BLOCK = tarfile.BLOCKSIZE
 _VECTORS = ("embedding", "fingerprint", "copy_signature")
 ADDED_INDEX = 10_000_000
 """Times the number of clips that a source has already, where the segments start that add further clips to it."""
@@ -81,25 +80,15 @@ def media_file(name: str, clips: Iterable[FinishedClip]) -> tuple[memoryview, li
     """The bytes of the tar `name` with these clips, and their rows with where each is in it."""
     buffer = io.BytesIO()
     rows = []
-    with tarfile.open(fileobj=buffer, mode="w", format=tarfile.USTAR_FORMAT) as tar:
+    with TarWriter(buffer) as tar:
         for clip in clips:
             row = dict(clip.row, media_file=name)
-            row["media_offset"], row["media_size"] = add_member(tar, f"{row['clip_id']}.mp4", clip.data)
+            row |= {"media_offset": tar.add(f"{row['clip_id']}.mp4", clip.data), "media_size": len(clip.data)}
             if len(clip.thumbnail):
-                row["thumbnail_offset"], row["thumbnail_size"] = add_member(
-                    tar, f"{row['clip_id']}.jpg", clip.thumbnail
-                )
+                row["thumbnail_offset"] = tar.add(f"{row['clip_id']}.jpg", clip.thumbnail)
+                row["thumbnail_size"] = len(clip.thumbnail)
             rows.append(row)
     return buffer.getbuffer(), rows
-
-
-def add_member(tar: tarfile.TarFile, name: str, data: bytes | memoryview) -> tuple[int, int]:
-    """Append a member that carries no date and no owner; returns (offset of its first byte, size)."""
-    member = tarfile.TarInfo(name)
-    member.size, member.mode, member.mtime = len(data), 0o644, 0
-    offset = tar.offset + _BLOCK
-    tar.addfile(member, io.BytesIO(data))
-    return offset, len(data)
 
 
 # ----------------------------------------------------------------------------------------------------------------------

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import tarfile
 from pathlib import Path
 
 import numpy as np
 
+from curation.storage.tars import TarWriter
 from model.tasks import ImageToVideo, VideoModel
 from model.tasks.random_model import tiny_random_model
 from model.training.run import run
@@ -28,11 +28,10 @@ def sampling(device: str, video: Path) -> np.ndarray:
 def training(device: str, video: Path) -> np.ndarray:
     """Loss and gradient norm of two steps in bf16 under FSDP2; the second is resumed from a checkpoint."""
     folder, probed = video.parent, probe_film(video)
-    facts = folder / "clip.json"
-    facts.write_text(json.dumps({"frames": probed.frames, "rate_fps": probed.fps, "motion_coarse": 0.5}))
-    with tarfile.open(folder / "shard.tar", "w") as shard:
-        shard.add(video, "clip.mp4")
-        shard.add(facts, "clip.json")
+    facts = json.dumps({"frames": probed.frames, "rate_fps": probed.fps, "motion_coarse": 0.5})
+    with open(folder / "shard.tar", "wb") as file, TarWriter(file) as shard:
+        shard.add("clip.mp4", video.read_bytes())
+        shard.add("clip.json", facts.encode())
     stage = {"name": "check", "frames": _FRAMES, "height": _SIDE_PX, "width": _SIDE_PX, "global_batch": 1}
     stage["trainable"] = r"(conv_in|mid_block\.attentions)\..*"  # the whole backward pass, but a small checkpoint
     output = folder / f"run-{device}"

@@ -40,20 +40,19 @@ from curation.fetch.location import escaped, expand_braces, is_glob
 from curation.plural import agreeing, plural
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import DESKTOP_FILES
+from curation.storage.tars import BLOCK, parse_header, strict_tar
 from model.data.decode import measured_facts
 from model.data.faults import is_passing, retry
 from model.data.held import held_shard, list_held
 from model.data.input_storage import InputStorage, check_input
 from model.data.photos import has_photos, index_photos, is_photo_folder, photo_notes
 from model.data.retrying_storage import RetryingFile
-from model.data.strict_tar import strict_tar
 
 MEDIA = {
     "mp4": "video", "webm": "video", "mkv": "video", "mov": "video",
     "jpg": "image", "jpeg": "image", "png": "image", "webp": "image",
     "latents": "latents",
 }  # fmt: skip
-BLOCK = 512
 _MEMBER = re.compile(r"^((?:.*/|)[^.]+)[.]([^/]*)$")  # webdataset's rule: folders may have dots, and may be `./`
 _COMPRESSED = {b"\x1f\x8b": "gzip", b"BZh": "bzip2", b"\xfd7zXZ": "xz", b"\x28\xb5\x2f\xfd": "zstd"}
 FULL_INDEX, EXPORT_INDEX = ".samples.parquet", ".index.parquet"
@@ -437,10 +436,8 @@ def _read_checked(url: str, name: str, offset: int, size: int, crc32: int | None
         raise ShardError(f"{url}: the shard is gone since it was indexed") from error
     if len(data) != size + BLOCK:
         raise ShardError(f"{url}: truncated: {name} ends at byte {offset + size}")
-    try:
-        header = tarfile.TarInfo.frombuf(data[:BLOCK], tarfile.ENCODING, "surrogateescape")
-    except tarfile.HeaderError as error:
-        raise ShardError(f"{url}: changed since it was indexed: no member starts at {offset}") from error
+    if (header := parse_header(data[:BLOCK])) is None:
+        raise ShardError(f"{url}: changed since it was indexed: no member starts at {offset}")
     # A name that is long or not ASCII may stand in full in an earlier header only.
     other = _key_and_extension(header.name) != _key_and_extension(name)
     if header.size != size or (other and len(name) <= 100 and name.isascii()):

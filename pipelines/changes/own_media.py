@@ -13,9 +13,10 @@ import pyarrow as pa
 from curation.dataset.media import is_in_part, missing
 from curation.dataset.segment import media_file
 from curation.scoring.finished_clip import FinishedClip
+from curation.storage.tars import BLOCK
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.change import Change, Complete, FileContents, unchanged
-from pipelines.catalog.tables.media import BLOCK, checked_member
+from pipelines.catalog.tables.media import checked_member
 from pipelines.errors import Refused
 from pipelines.job.space import check_space
 from pipelines.store.small_sources import LOCATION_COLUMNS, pack_name, with_new_locations

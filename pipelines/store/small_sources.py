@@ -11,7 +11,6 @@ A file is never changed: another content has another name, and the old ones go o
 
 import hashlib
 import shutil
-import tarfile
 import zlib
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -28,6 +27,7 @@ from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED, media_file
 from curation.scoring.finished_clip import FinishedClip
 from curation.storage.storage import Storage
+from curation.storage.tars import member_bytes, tar_bytes
 from pipelines.catalog.tables.change import Change, Complete, FileContents, media_of, unchanged
 from pipelines.export.shards.layout import appends
 from workers.tasks import each
@@ -80,14 +80,8 @@ def _tars_within(rows: _Rows, sizes: Mapping[str, int]) -> set[str]:
     members = Counter[str]()
     for row in rows:
         for size in filter(None, (row["media_size"], row["thumbnail_size"])):
-            members[row["media_file"]] += tarfile.BLOCKSIZE + size + -size % tarfile.BLOCKSIZE
+            members[row["media_file"]] += member_bytes(size)
     return {name for name in members if name in sizes and sizes[name] <= tar_bytes(members[name])}
-
-
-def tar_bytes(members: int) -> int:
-    """Return the size of a tar whose members take so many bytes, with their headers and padding."""
-    size = members + 2 * tarfile.BLOCKSIZE
-    return size + -size % tarfile.RECORDSIZE
 
 
 def _groups(rows: _Rows, movable: frozenset[str]) -> Iterator[_Rows]:

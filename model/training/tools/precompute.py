@@ -8,11 +8,9 @@ new one goes into the shard with the number of its own. A shard is replaced whol
 from __future__ import annotations
 
 import hashlib
-import io
 import json
 import logging
 import os
-import tarfile
 import uuid
 import zlib
 from collections import Counter, defaultdict
@@ -31,6 +29,7 @@ from curation.dataset import shard_summary
 from curation.dataset.copies import LATENTS_NOTE, clips_in_latents, note_copy
 from curation.plural import agreeing, plural
 from curation.storage.storage import Storage
+from curation.storage.tars import TarWriter
 from model._device import default_device
 from model.data.dataset import ClipDataset
 from model.data.latents import autoencoder_hash, latent_mask, pack_latents, posterior
@@ -219,7 +218,7 @@ class _Cache:
     def _write(self, final: Path, planned: Iterator[_Planned], reader: ClipDataset) -> None:
         final.parent.mkdir(exist_ok=True)
         with _partial(final) as partial:
-            with tarfile.open(partial, "w") as tar:  # pax, which has room for keys of any length
+            with open(partial, "wb") as file, TarWriter(file) as tar:
                 for each in planned:
                     try:
                         latents, meta = self._latents(final, each, reader)
@@ -228,7 +227,7 @@ class _Cache:
                         self.counts["failed"] += 1
                     else:
                         _add(tar, each.clip.key, latents, meta, each.caption)
-                is_empty = not tar.getmembers()
+                is_empty = tar.size == 0
             (final.parent / shard_summary.NAME).unlink(missing_ok=True)
             if is_empty:  # no shard of latents is one without samples
                 final.unlink(missing_ok=True)
@@ -332,9 +331,7 @@ def _claim(folder: Path, stage: StageConfig, data: StageData) -> None:
         note_copy(Storage(dataset), folder, "latents")
 
 
-def _add(tar: tarfile.TarFile, key: str, latents: bytes, meta: dict[str, Any], caption: bytes) -> None:
+def _add(tar: TarWriter, key: str, latents: bytes, meta: dict[str, Any], caption: bytes) -> None:
     text = json.dumps(meta, sort_keys=True, separators=(",", ":")).encode()
     for extension, content in (("latents", latents), ("json", text), ("txt", caption)):
-        member = tarfile.TarInfo(f"{key}.{extension}")
-        member.size, member.mtime = len(content), 0
-        tar.addfile(member, io.BytesIO(content))
+        tar.add(f"{key}.{extension}", content)

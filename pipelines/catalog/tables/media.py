@@ -1,6 +1,5 @@
 """The bytes of a stored clip, out of its media tar by offset, and checked."""
 
-import tarfile
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Literal
@@ -12,9 +11,9 @@ from curation.clips.delivery import plan_delivery
 from curation.dataset.media import missing
 from curation.dataset.segment import PRUNED
 from curation.errors import CannotDecode
+from curation.storage.tars import BLOCK, parse_header
 from pipelines.catalog.dataset import Dataset
 
-BLOCK = tarfile.BLOCKSIZE
 KeyFrame = Literal["first", "middle", "last"]
 """The frames of a clip that models see."""
 
@@ -105,9 +104,7 @@ def checked_member(row: Mapping[str, Any], piece: bytes) -> bytes | Exception:
     where = f"media/{row['media_file']}"
     if len(piece) != BLOCK + (row["media_size"] or 0):
         return MediaChanged(f"{where} ends before byte {(row['media_offset'] or 0) + (row['media_size'] or 0)}")
-    try:
-        member = tarfile.TarInfo.frombuf(piece[:BLOCK], "utf-8", "surrogateescape")
-    except tarfile.HeaderError:
+    if (member := parse_header(piece[:BLOCK])) is None:
         return MediaChanged(f"{where} has no member at byte {row['media_offset']}")
     if member.name != f"{row['clip_id']}.mp4" or member.size != row["media_size"]:
         return MediaChanged(f"{where} holds {member.name!r} ({member.size} B) at byte {row['media_offset']}")

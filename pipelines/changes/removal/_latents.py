@@ -1,7 +1,5 @@
 """Take clips out of a folder of precomputed latents, which also holds frames and captions. Nothing is encoded."""
 
-import io
-import tarfile
 import uuid
 from collections.abc import Collection
 
@@ -11,7 +9,7 @@ from curation.dataset import shard_summary
 from curation.dataset.copies import LATENTS_CHANGED
 from curation.dataset.segment import parquet_bytes
 from curation.storage.storage import Storage
-from pipelines.changes.removal.media import key, members
+from curation.storage.tars import copy_without, key, members
 from pipelines.changes.removal.shards import _index
 
 _INDEX = ".samples.parquet"
@@ -66,19 +64,16 @@ def _rewrite(folder: Storage, name: str, clip_ids: Collection[str]) -> None:
     if all(each in clip_ids for each in _keys(folder, name)):
         folder.remove(name)
         return
-    with folder.new_file(name) as file, tarfile.open(fileobj=file, mode="w") as tar:
-        for member, data in members(folder, name, lambda member: key(member) not in clip_ids):
-            if key(member) not in clip_ids:
-                tar.addfile(member, io.BytesIO(data))
+    with folder.new_file(name) as file:
+        offsets = copy_without(folder, name, clip_ids, file)
     if index is not None:
-        folder.write(index_name, parquet_bytes(_updated(index, folder, name)))
+        folder.write(index_name, parquet_bytes(_updated(index, offsets, folder.size(name))))
 
 
-def _updated(index: pa.Table, folder: Storage, name: str) -> pa.Table:
+def _updated(index: pa.Table, offsets: dict[str, int], size: int) -> pa.Table:
     """Return the index of the rewritten shard."""
-    offsets = {member.name: member.offset_data for member, _ in members(folder, name)}
     rows = [row for row in index.to_pylist() if f"{row['key']}.{row['media']}" in offsets]
     for row in rows:
         for column, extension in (("media_offset", row["media"]), ("json_offset", "json"), ("txt_offset", "txt")):
             row[column] = offsets.get(f"{row['key']}.{extension}")
-    return pa.Table.from_pylist(rows, index.schema.with_metadata({"tar_size": str(folder.size(name))}))
+    return pa.Table.from_pylist(rows, index.schema.with_metadata({"tar_size": str(size)}))

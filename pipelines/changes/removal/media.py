@@ -1,7 +1,6 @@
 """Take clips out of `media/`: the other clips of their tars move to new files, and the old files are deleted."""
 
-import tarfile
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any
 
@@ -10,8 +9,9 @@ import pyarrow as pa
 from curation.dataset.media import is_in_part
 from curation.dataset.segment import PRUNED
 from curation.storage.storage import Storage
+from curation.storage.tars import key, members, tar_bytes
 from pipelines.catalog.tables.change import Change, Complete, FileContents, media_of, unchanged
-from pipelines.store.small_sources import LOCATION_COLUMNS, copy_to_new_tar, tar_bytes, with_new_locations
+from pipelines.store.small_sources import LOCATION_COLUMNS, copy_to_new_tar, with_new_locations
 
 Show = Callable[[str], None]
 """Is told what is being done, in a few words."""
@@ -64,22 +64,3 @@ def with_strays(storage: Storage, explained: Mapping[str, int], clip_ids: Collec
         if name.endswith(".tar") and (name not in explained or size > tar_bytes(explained[name])):
             found += [name] * any(key(member) in clip_ids for member, _ in members(storage, f"media/{name}"))
     return found
-
-
-def key(member: tarfile.TarInfo) -> str:
-    """The id of the clip that a member belongs to."""
-    return member.name.partition(".")[0]
-
-
-def members(
-    storage: Storage, name: str, read: Callable[[tarfile.TarInfo], bool] = lambda _: False
-) -> Iterator[tuple[tarfile.TarInfo, bytes]]:
-    """The members of a tar, up to the first damaged one; with their content where `read(member)`."""
-    with storage.fs.open(storage.path(name), "rb") as file:
-        try:
-            with tarfile.open(fileobj=file, mode="r:") as tar:
-                for member in tar:
-                    content = tar.extractfile(member) if read(member) else None
-                    yield member, content.read() if content else b""
-        except tarfile.ReadError:
-            return

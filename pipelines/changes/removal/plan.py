@@ -1,7 +1,6 @@
 """What a removal will delete: found by reading, before anything changes."""
 
 import re
-import tarfile
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
@@ -21,6 +20,7 @@ from curation.dataset.segment import PRUNED
 from curation.dataset.video_identity import video_ids
 from curation.fetch.member import member_of
 from curation.fetch.store_urls import last_segment, names_signed_url, spellings, unsigned
+from curation.storage.tars import BLOCK
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.corrected_rows import CorrectedRows, split_origins
 from pipelines.catalog.rows.journal import Edits
@@ -119,9 +119,8 @@ class Tables:
 
     def bytes_by_tar(self) -> dict[str, int]:
         """What the clips and thumbnails take in each file of `media/`, with their headers and padding."""
-        block = tarfile.BLOCKSIZE
-        sizes = (f"coalesce(({name} + {2 * block - 1}) // {block}, 0)" for name in ("media_size", "thumbnail_size"))
-        sql = f"SELECT media_file, {block} * sum({' + '.join(sizes)}) FROM clips GROUP BY media_file"
+        sizes = (f"coalesce(({name} + {2 * BLOCK - 1}) // {BLOCK}, 0)" for name in ("media_size", "thumbnail_size"))
+        sql = f"SELECT media_file, {BLOCK} * sum({' + '.join(sizes)}) FROM clips GROUP BY media_file"
         return dict(self._con.execute(sql).fetchall())
 
     def _sources(self, condition: str, values: Iterable[str | None]) -> list[Source]:

@@ -6,17 +6,16 @@ folder's index.json are set aside under other names: a reader finds a whole tar,
 
 import json
 import logging
-import tarfile
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from typing import IO, Any
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset import shard_summary
-from curation.dataset.segment import add_member, parquet_bytes
+from curation.dataset.segment import parquet_bytes
 from curation.dataset.shard_listing import (
     VersionError,
     add_version,
@@ -29,8 +28,9 @@ from curation.dataset.shard_listing import (
 from curation.dataset.versions import Versions
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
+from curation.storage.tars import copy_without, key, members
 from pipelines.catalog.words.formatting import clip_count
-from pipelines.changes.removal.media import Show, key, members
+from pipelines.changes.removal.media import Show
 from pipelines.export.shards.layout import GROUPS, OWN_DIGEST, SOURCES, write_summary
 
 _ASIDE = ".removing"
@@ -142,7 +142,7 @@ def _rewrite(storage: Storage, stem: str, doomed: set[str]) -> None:
     offsets: dict[str, int] = {}
     if storage.exists(f"{stem}.tar") and any(key(each) not in doomed for each, _ in members(storage, f"{stem}.tar")):
         with storage.new_file(f"{stem}.tar") as file:
-            offsets = _copy_others(storage, stem, doomed, file)
+            offsets = copy_without(storage, f"{stem}.tar", doomed, file)
     index = _index(storage, name + _ASIDE)
     if index is not None and (lost := _unreadable(index, offsets, doomed)):
         tar = storage.url(f"{stem}.tar")
@@ -152,16 +152,6 @@ def _rewrite(storage: Storage, stem: str, doomed: set[str]) -> None:
     elif index is not None:
         _replace(storage, name, _updated(index, offsets, int(storage.fs.size(storage.path(f"{stem}.tar")))))
     storage.remove(name + _ASIDE)
-
-
-def _copy_others(storage: Storage, stem: str, doomed: set[str], file: IO[bytes]) -> dict[str, int]:
-    """Returns the first byte of each member in the new tar."""
-    offsets = {}
-    with tarfile.open(fileobj=file, mode="w", format=tarfile.USTAR_FORMAT) as tar:
-        for member, data in members(storage, f"{stem}.tar", lambda member: key(member) not in doomed):
-            if key(member) not in doomed:
-                offsets[member.name] = add_member(tar, member.name, data)[0]
-    return offsets
 
 
 def _is_copied(clip_id: str, offsets: dict[str, int]) -> bool:

@@ -1,6 +1,5 @@
 """Files as one tar, which is streamed: a model or an export can have many gigabytes."""
 
-import tarfile
 import time
 from collections.abc import Iterator, Mapping
 from urllib.parse import quote
@@ -8,9 +7,9 @@ from urllib.parse import quote
 from fastapi.responses import StreamingResponse
 
 from curation.storage.storage import Storage
+from curation.storage.tars import END, header, padding
 
 _CHUNK_BYTES = 8 << 20
-_END = bytes(2 * tarfile.BLOCKSIZE)
 
 
 def tar_of(
@@ -25,20 +24,16 @@ def tar_of(
     contents = made or {}
     sizes = {**stored, **{file: len(content) for file, content in contents.items()}}
     now = int(time.time())
-
-    def header(file: str) -> bytes:
-        member = tarfile.TarInfo(f"{name}/{file}")
-        member.size, member.mtime = sizes[file], now
-        return member.tobuf()
+    headers = {file: header(f"{name}/{file}", size, now) for file, size in sizes.items()}
 
     def body() -> Iterator[bytes]:
         for file, size in sizes.items():
-            yield header(file)
+            yield headers[file]
             yield from [contents[file]] if file in contents else _chunks(storage, file, size)
-            yield _padding(size)
-        yield _END
+            yield padding(size)
+        yield END
 
-    total = sum(len(header(file)) + size + len(_padding(size)) for file, size in sizes.items()) + len(_END)
+    total = sum(len(headers[file]) + size + len(padding(size)) for file, size in sizes.items()) + len(END)
     about = {
         "Content-Length": str(total),
         "Content-Disposition": f"attachment; filename*=UTF-8''{quote(name)}.tar",
@@ -62,7 +57,3 @@ def _chunks(storage: Storage, file: str, size: int) -> Iterator[bytes]:
         yield storage.read_range(file, offset, min(_CHUNK_BYTES, size - offset))
     if storage.size(file) != size:
         raise OSError(f"{storage.url(file)} has changed while it was downloaded")
-
-
-def _padding(size: int) -> bytes:
-    return bytes(-size % tarfile.BLOCKSIZE)

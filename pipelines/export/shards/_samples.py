@@ -16,9 +16,9 @@ from curation.dataset.job_inputs import JobInputs
 from curation.lists.plain_text import without_controls
 from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER, clip_caption
 from curation.scorers.transcript import writing
+from curation.storage.tars import member_bytes
 from curation.url_secrets import without_secrets
 from pipelines.catalog.queries.clip_columns import delivered_values
-from pipelines.catalog.tables.media import BLOCK
 from pipelines.export.shards.keys import Keys
 from pipelines.export.shards.video_format import as_json
 
@@ -77,7 +77,7 @@ class Sample:
     @property
     def tar_bytes(self) -> int:
         sizes = (self.row["media_size"], len(self.meta), len(self.caption))
-        return sum(BLOCK + -(-size // BLOCK) * BLOCK for size in sizes)
+        return sum(map(member_bytes, sizes))
 
 
 def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sample]:
