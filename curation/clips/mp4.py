@@ -20,7 +20,7 @@ _DISPLAY_ORIENTATION = 47  # the payload type of an SEI message
 _DAMAGED = (struct.error, LookupError, ValueError)
 
 
-class Box(NamedTuple):
+class Mp4Box(NamedTuple):
     """A box's type, and the offsets of its header, its content and its end."""
 
     kind: bytes
@@ -29,7 +29,7 @@ class Box(NamedTuple):
     end: int
 
 
-def boxes(data: bytes | bytearray, start: int, end: int) -> Iterator[Box]:
+def boxes(data: bytes | bytearray, start: int, end: int) -> Iterator[Mp4Box]:
     """Yield the boxes in `data[start:end]`."""
     while start + 8 <= end:
         size, kind = struct.unpack_from(">I4s", data, start)
@@ -37,7 +37,7 @@ def boxes(data: bytes | bytearray, start: int, end: int) -> Iterator[Box]:
         if size == 1:
             (size,), content = struct.unpack_from(">Q", data, content), content + 8
         size = size or end - start
-        yield Box(kind, start, content, start + size)
+        yield Mp4Box(kind, start, content, start + size)
         start += size
 
 
@@ -136,9 +136,9 @@ class _VideoTrack:
         table = self._tables[kind]
         return struct.iter_unpack(form, self._data[table.content + 8 : table.end])
 
-    def _inside(self, box: Box, *path: bytes) -> dict[bytes, Box]:
+    def _inside(self, box: Mp4Box, *path: bytes) -> dict[bytes, Mp4Box]:
         children = self._children(box.content, box.end)
         return self._inside(children[path[0]], *path[1:]) if path else children
 
-    def _children(self, start: int, end: int) -> dict[bytes, Box]:
+    def _children(self, start: int, end: int) -> dict[bytes, Mp4Box]:
         return {box.kind: box for box in boxes(self._data, start, end)}
