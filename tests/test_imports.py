@@ -52,7 +52,6 @@ OF_NO_MODEL = (
     "model._device",
     "model._autoencoder",
 )
-OF_NO_MODEL += ("model.conditioning.motion",)  # turns a dataset's scores into whole numbers
 """All of `model` that the trainer's engine may import."""
 KNOWS = {
     "curation": set(),

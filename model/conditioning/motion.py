@@ -17,8 +17,6 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 BUCKETS = 256
-UNSCORED_BUCKET = 127
-"""The bucket of clips without a motion score: the one that sampling asks for by default."""
 
 
 @dataclass(frozen=True)

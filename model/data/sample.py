@@ -10,6 +10,9 @@ from torch import Tensor
 
 from model.data.buckets import Bucket
 
+UNSCORED_BUCKET = 127
+"""The bucket of clips without a motion score: the one that sampling asks for by default."""
+
 
 @dataclass
 class TrainingSample:

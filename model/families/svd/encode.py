@@ -19,16 +19,17 @@ from torch import Tensor, nn
 from model._device import to_device
 from model.conditioning.conditioning import Conditioning, drop
 from model.conditioning.latents import KLAutoencoder
-from model.conditioning.motion import DEFAULT, UNSCORED_BUCKET, MotionBuckets
+from model.conditioning.motion import DEFAULT, MotionBuckets
 from model.data.buckets import Bucket
 from model.data.latents import latent_mask, posterior
 from model.data.order import Purpose, Streams
-from model.data.sample import TrainingSample, signed
+from model.data.sample import UNSCORED_BUCKET, TrainingSample, signed
 from model.diffusion.noise import LogNormal
 from model.tasks import image_to_video, interpolation, text_to_video
 from model.tasks.orbit import FPS, MOTION_BUCKET
 from model.tasks.video_model import VideoModel
 from model.training.run_file.config import StageConfig
+from model.training.stage_data.samples import StageData
 from model.training.step.encoding import frozen, tensors_of
 
 
@@ -243,3 +244,14 @@ def _ends(tensors: dict[str, Tensor]) -> Tensor:
 
 def _stacked(tensors: Sequence[dict[str, Tensor]], noise: Purpose) -> Tensor:
     return torch.stack([each[noise.name] for each in tensors])
+
+
+def motion_map(data: StageData, known: MotionBuckets | None) -> MotionBuckets:
+    """The map of the model that is started from, else one fitted to the shards (the default one where all scores are
+    equal). It is stored with the model, so that a bucket means when sampling what it meant here."""
+    if known is not None:
+        return known
+    try:
+        return MotionBuckets.of_quantiles(*data.table.motion_quantiles())
+    except ValueError:
+        return DEFAULT

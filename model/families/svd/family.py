@@ -27,7 +27,7 @@ from model.diffusion.loss import DiffusionLoss
 from model.diffusion.preconditioning import Denoiser
 from model.families.json_files import read_json
 from model.families.svd.cost import blocks_of, shape_of, step_flops
-from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder
+from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder, motion_map
 from model.families.svd.sampling import bucket_like, sample_like
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
 from model.families.svd.workload import Workload, adapted_layers, is_trained, network_of_folder
@@ -45,7 +45,7 @@ from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfi
 from model.training.run_file.config_file import ConfigError
 from model.training.run_file.presets import preset
 from model.training.run_file.untrusted import BUILT_IN
-from model.training.stage_data.samples import StageData, motion_map
+from model.training.stage_data.samples import StageData
 from model.training.step.adapters import Adapter, Adapters
 from model.training.step.sharding import Blocks
 

@@ -13,13 +13,13 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from curation.plural import agreeing, plural
-from model.conditioning.motion import DEFAULT, UNSCORED_BUCKET, MotionBuckets
 from model.data._splits import held_out_folders
 from model.data.buckets import Bucket, sizes
 from model.data.dataset import ClipDataset, Source
 from model.data.order import BatchPlan, EpochOrder, MixedOrder, Streams
 from model.data.overlap import second_copies, stale_latents
 from model.data.photos import is_photo_folder, photo_notes
+from model.data.sample import UNSCORED_BUCKET
 from model.data.selection import ONE_FRAME, Selection, Wanted, advice, select
 from model.data.shards import DataError, find_shards, folder_of
 from model.data.table import SampleTable
@@ -352,14 +352,3 @@ def wanted_of(stage: StageConfig, *, motion: bool = True, resample: bool = False
         shorter=stage.lengths[1:],
         resample=resample,
     )
-
-
-def motion_map(data: StageData, known: MotionBuckets | None) -> MotionBuckets:
-    """The map of the model that is started from, else one fitted to the shards (the default one where all scores are
-    equal). It is stored with the model, so that a bucket means when sampling what it meant here."""
-    if known is not None:
-        return known
-    try:
-        return MotionBuckets.of_quantiles(*data.table.motion_quantiles())
-    except ValueError:
-        return DEFAULT

@@ -71,8 +71,9 @@ def first_batch(folder: str) -> Figures:
     """What `clipmill train` does with its data before the first step."""
     import model.training.run  # noqa: F401
     from model.data.loader import load_batches
+    from model.families.svd.encode import motion_map
     from model.training.run_file.config import DataConfig, StageConfig
-    from model.training.stage_data.samples import motion_map, stage_data
+    from model.training.stage_data.samples import stage_data
 
     imported_s = time.process_time()
     shape = {"frames": 8, "height": 32, "width": 48, "aspect_buckets": True}

@@ -23,7 +23,7 @@ import numpy as np
 import torch
 from PIL import Image, ImageDraw, ImageFont
 
-from model.conditioning.motion import UNSCORED_BUCKET
+from model.data.sample import UNSCORED_BUCKET
 from model.diffusion.guidance import LinearPredictionGuider, VanillaCFG
 from model.diffusion.loss import DiffusionLoss
 from model.tasks.camera_lora import LoraAdapters

@@ -16,8 +16,9 @@ from model.commands.train import train
 from model.conditioning.motion import MotionBuckets
 from model.data import table as tables
 from model.data.shards import SCHEMA, Shard, ShardError, open_shard, write_index
+from model.families.svd.encode import motion_map
 from model.training.run_file.config import DataConfig, StageConfig
-from model.training.stage_data.samples import StageData, motion_map, stage_data
+from model.training.stage_data.samples import StageData, stage_data
 
 SHARDS = 40
 STAGE = StageConfig(
