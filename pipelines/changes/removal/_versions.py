@@ -32,8 +32,9 @@ from curation.dataset.shard_listing import (
 )
 from curation.dataset.versions import Hold, Versions
 from curation.storage.storage import TEMPORARY_PREFIX, Storage
+from curation.storage.tars import copy_without
 from pipelines.changes.removal.media import Show
-from pipelines.changes.removal.shards import _copy_others, _index, _updated, contents, log
+from pipelines.changes.removal.shards import _index, _updated, contents, log
 
 _DAMAGED = (
     "warning: %s of the export %s has no intact copy, so these versions keep only the clips that can be read of it: "
@@ -102,7 +103,7 @@ def _clear(versions: Versions, stem: str, doomed: set[str]) -> _Cleared | None:
         return None
     unnamed = f"{versions.pool}/{TEMPORARY_PREFIX}cleared{TAR}"  # its id follows from its content
     with storage.new_file(unnamed) as file:
-        offsets = _copy_others(storage, stem, doomed, file)
+        offsets = copy_without(storage, stem + TAR, doomed, file)
     updated = _updated(index, offsets, storage.size(unnamed))
     if not updated.num_rows:
         return None
