@@ -36,7 +36,7 @@ FOLDERS = {
     "clipmill": "",
 }
 """Each may import those before it, and none after it."""
-CATALOG = "scores verdicts statistics words dataset tables migrations inputs transaction outputs rows decisions queries"
+CATALOG = "words dataset tables migrations inputs transaction outputs rows scores verdicts statistics decisions queries"
 """The same inside `pipelines.catalog`."""
 TRAINING = (
     "migrations _groups run_file output_lock _output stage_data step family checkpoints launch reports _adapters "

@@ -1,10 +1,12 @@
-"""Take rows of a table whose columns may not fit into one Arrow array."""
+"""Work on columns that may not fit into one Arrow array."""
 
 from collections.abc import Iterator
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
+ODD = np.uint64(0x9E3779B97F4A7C15)  # 2^64 over the golden ratio: spreads the bits of what it multiplies
 _BYTES_AT_ONCE = 1 << 28  # on average: an eighth of what an Arrow array holds, as rows differ in size
 
 
@@ -27,3 +29,13 @@ def reordered(table: pa.Table, order: np.ndarray) -> pa.Table:
         found = [batches[number].take(rows) for number, rows in by_piece(ascending, starts)]
         blocks.append(pa.Table.from_batches(found, table.schema).take(np.searchsorted(ascending, block)))
     return pa.concat_tables(blocks)
+
+
+def id_numbers(clip_ids: pa.ChunkedArray) -> np.ndarray:
+    """Half of each id as a number: uint64."""
+    if not len(clip_ids):
+        return np.empty(0, np.uint64)
+    halves = pc.binary_slice(pc.ascii_rpad(clip_ids, 16).cast(pa.binary()), 0, 16)
+    halves = halves.cast(pa.binary(16)).combine_chunks()  # of a fixed size, an array has no limit of 2 GiB
+    words = np.frombuffer(halves.buffers()[1], np.uint64, 2 * (halves.offset + len(halves))).reshape(-1, 2)
+    return np.asarray(words[halves.offset :, 0] ^ words[halves.offset :, 1] * ODD)

@@ -17,7 +17,6 @@ from curation.plural import plural
 from curation.rules.rules import Rule, Rules, RulesError, write_share
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.selection.clips import Clips
 
 LEAST_HELD_OUT = 4
@@ -134,7 +133,7 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
         DatasetError, SchemaError: as `pipelines.selection.clips.open_clips`.
     """
     clips = Clips(open_catalog(dataset))
-    scores = whole_scores(clips.catalog, every_score=True)
+    scores = clips.catalog.now().with_all_scores()
     scores.read(score.name for score in scores.known)
     asked, _, better = axis.partition(":")
     name = AXES.get(asked, asked)

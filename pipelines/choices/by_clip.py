@@ -11,10 +11,10 @@ import pyarrow.compute as pc
 from curation.dataset.schema import BY_HAND
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision
-from pipelines.catalog.decisions.sets import change_set, stored_sets
 from pipelines.catalog.rows.corrected_columns import read_column_values, write_column_values
 from pipelines.catalog.rows.corrected_rows import read_footage
 from pipelines.catalog.rows.journal import FOOTAGE, NOTES, Edits
+from pipelines.catalog.rows.sets import change_set, stored_sets
 from pipelines.choices.footage.cuts import Layout
 from pipelines.choices.footage.layouts import joined_columns, videos_of
 from pipelines.choices.footage.rule import COLUMN, DECISION, SET

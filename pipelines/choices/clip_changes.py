@@ -19,8 +19,8 @@ from functools import partial
 from curation.dataset.video_identity import video_id
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.cache import Catalog, open_catalog
-from pipelines.catalog.queries.stamps import table_files
 from pipelines.catalog.rows.journal import CONCEPT, FOLLOWED, FOOTAGE, TRANSCRIPT, Change, Values
+from pipelines.catalog.scores.stamps import table_files
 from pipelines.catalog.tables.unfinished import HELD, JOB, WRITES, Held, read_held
 from pipelines.catalog.transaction import transaction
 from pipelines.choices.footage.cuts import Layout

@@ -22,9 +22,9 @@ from curation.plural import plural
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.cache import Catalog
 from pipelines.catalog.queries.clip_list import places_of
-from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.corrected_rows import JOINED, Row, corrected_rows_of, leaves_clean_range, read_footage
 from pipelines.catalog.rows.journal import CROP, FOOTAGE, JUDGED_CROP, NOTES, VIDEO, Change, Values
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.videos import clips_of_sources
 from pipelines.catalog.tables.media import frame_times
 from pipelines.catalog.transaction import transaction
@@ -153,7 +153,7 @@ def crop_videos(
 ) -> Corrected:
     """Do what `crop` does to every clip that these clips' videos have, or will have."""
     with _locked(catalog) as snapshot:
-        places_of(snapshot.parts, clip_ids)  # refuses an unknown id
+        places_of(snapshot, clip_ids)  # refuses an unknown id
         ids, sides, trims = clips_of_videos(snapshot.edits, clip_ids), None, {}
         for row in corrected_rows_of(snapshot.edits, ids, [*COLUMNS, *PART]):
             sides, delivery = _sides(row, rectangle), plan_delivery(row, crop_limit)
@@ -265,7 +265,7 @@ def _check_no_overlap(footages: Mapping[str, str | None]) -> None:
 def _row(snapshot: Snapshot, clip_id: str) -> Row:
     if snapshot.edits.value(FOOTAGE, clip_id) == JOINED:
         raise DatasetError(f"clip {clip_id} was joined to the one before it, whose id it has now, or trimmed away")
-    scores = snapshot.parts
+    scores = snapshot
     return scores.rows(places_of(scores, [clip_id]).tolist(), embeddings=False)[0]
 
 
@@ -317,7 +317,7 @@ def _without_unused(footage: Footage, times: Sequence[float]) -> Footage:
 
 
 def _of_source(snapshot: Snapshot, row: Row) -> list[str]:
-    clips = snapshot.take(clips_of_sources(snapshot.parts, [row["source_id"]]).places(), ["start_pts", "clip_id"])
+    clips = snapshot.take_rows(clips_of_sources(snapshot, [row["source_id"]]).places(), ["start_pts", "clip_id"])
     return list(clips.sort_by([("start_pts", "ascending"), ("clip_id", "ascending")])["clip_id"].to_pylist())
 
 

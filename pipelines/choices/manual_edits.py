@@ -30,7 +30,7 @@ from pipelines.catalog.rows.journal import (
     conflict_warnings,
     counted,
 )
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.transaction import transaction
 from pipelines.choices import corrections
 from pipelines.choices.clip_changes import changing
@@ -195,7 +195,7 @@ class Chosen(NamedTuple):
     warning: str
 
 
-def choose(dataset: Dataset, scores: Scores, name: str, choices: Mapping[str, str]) -> Chosen:
+def choose(dataset: Dataset, scores: Snapshot, name: str, choices: Mapping[str, str]) -> Chosen:
     """Save manual choices into a decision, beside those that it has. A dataset's first decision is created.
 
     Its `later_stages` follow a drop, and its withdrawal.

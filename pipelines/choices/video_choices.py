@@ -17,7 +17,6 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision, saved_name
 from pipelines.catalog.decisions.given_rules import later_stages
 from pipelines.catalog.decisions.row_updates import saved_rows
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.rows.corrected_overlays import is_centred_in, mark_field, mark_sides, sides_of
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
 from pipelines.catalog.rows.journal import OVERLAY, YES, Change, Edits
@@ -72,7 +71,7 @@ def tag_videos(dataset: Dataset, clip_ids: Sequence[str], tag: str, on: bool = T
 def choose_videos(dataset: Dataset, clip_ids: Sequence[str], decision: str, choice: str) -> Change | None:
     """Save `keep`, `drop` or "" for these clips' videos in a decision. A dataset's first decision is created."""
     with clip_changes.changing(dataset) as catalog:
-        scores, name = whole_scores(catalog), saved_name(dataset, decision) or decision
+        scores, name = catalog.now(), saved_name(dataset, decision) or decision
         if not names(dataset):
             manual_edits.choose(dataset, scores, name, {})
         rules = parse_rules(read_decision(dataset, name), scores=scores.filterable)

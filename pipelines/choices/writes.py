@@ -29,12 +29,11 @@ from pipelines.catalog.decisions.files import (
     save,
 )
 from pipelines.catalog.decisions.row_updates import change_choices, current_rows, is_current, replace_rows, saved_rows
-from pipelines.catalog.decisions.sets import SET
 from pipelines.catalog.queries.cache import Catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.rows.journal import Change
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.rows.sets import SET
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.unfinished import WRITES
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.verdicts.copies import copies_of
@@ -110,7 +109,7 @@ def _carry_out(catalog: Catalog, writes: Writes) -> Change | None:
 
 def _judge(catalog: Catalog, clip_ids: Collection[str], choices: Fields) -> None:
     if clip_ids and catalog.dataset.storage.list("decisions"):
-        judge_again(catalog.dataset, whole_scores(catalog), clip_ids, choices)
+        judge_again(catalog.dataset, catalog.now(), clip_ids, choices)
 
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -118,7 +117,7 @@ def _judge(catalog: Catalog, clip_ids: Collection[str], choices: Fields) -> None
 
 
 def judge_again(
-    dataset: Dataset, scores: Scores, clip_ids: Collection[str], choices: Mapping[str, Mapping[str, str | None]]
+    dataset: Dataset, scores: Snapshot, clip_ids: Collection[str], choices: Mapping[str, Mapping[str, str | None]]
 ) -> None:
     """The caller holds `locked`. `choices` are the manual choices that change, by decision and clip id."""
     for name in names(dataset):
@@ -133,7 +132,7 @@ def judge_again(
             replace_rows(dataset, record, pa.array([], pa.string()))
 
 
-def _judge_affected(dataset: Dataset, scores: Scores, record: dict[str, Any], affected: pa.Array) -> None:
+def _judge_affected(dataset: Dataset, scores: Snapshot, record: dict[str, Any], affected: pa.Array) -> None:
     """With the thresholds that the decision has recorded: a percentage is not resolved again."""
     name, bounds = record["name"], bounds_of(scores, record)
     if COPIES in record["rules"]:
@@ -147,7 +146,7 @@ def _judge_affected(dataset: Dataset, scores: Scores, record: dict[str, Any], af
 
 
 def _totals(
-    dataset: Dataset, scores: Scores, name: str, affected: pa.Array, added: list[pa.Table]
+    dataset: Dataset, scores: Snapshot, name: str, affected: pa.Array, added: list[pa.Table]
 ) -> dict[str, dict[str, float]]:
     """Of the saved rows, with the added ones in place of the affected."""
     con, columns = scores.con, ["clip_id", "keep"]
@@ -170,7 +169,7 @@ def _durations(part: PartScores) -> pa.Table:
 
 
 # ----------------------------------------------------------------------------------------------------------------------
-# Write a set of clips. The core reads it: see `pipelines.catalog.decisions.sets`.
+# Write a set of clips. The core reads it: see `pipelines.catalog.rows.sets`.
 
 
 def write_set(dataset: Dataset, name: str, clip_ids: Sequence[str], likeness: Sequence[float]) -> None:

@@ -18,7 +18,8 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.clip_list import places_of
 from pipelines.catalog.rows.journal import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
-from pipelines.catalog.scores.by_part import Scores, as_set
+from pipelines.catalog.scores.by_part import as_set
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import delivered_s
 from pipelines.catalog.verdicts.reasons import Bound, choices, crop_limit, reasons, why
 from pipelines.catalog.words.display import delivered_time
@@ -65,7 +66,7 @@ _QUERY = [
 
 class _Selection(NamedTuple):
     dataset: Dataset
-    scores: Scores
+    scores: Snapshot
     edits: Edits
     decision: str
     bounds: list[Bound]
@@ -86,7 +87,7 @@ def _select(path: str, decision: str | None = None, **asked: Any) -> _Selection:
     is_judged = bool(decision or name in everything.decisions or asked.get("verdict"))
     clips = Clips(everything.catalog, [Where(listing.Query(**asked), name if is_judged else None)])
     with clips.current() as (snapshot, selected):
-        scores, found = snapshot.parts, selected.answer
+        scores, found = snapshot, selected.answer
     assert found is not None
     bounds = bounds_of(scores, read_decision(clips.dataset, name)) if is_judged else []
     for note in [*found.notes, *[f"search cut-off: {found.cutoff}"] * (found.cutoff is not None)]:
@@ -332,7 +333,7 @@ def _transcript(dataset: str, clip_id: str, text: str) -> None:
 
 def _set_text(dataset: str, field: str, clip_id: str, text: str) -> None:
     snapshot = open_clips(dataset).catalog.now()
-    scores = snapshot.parts
+    scores = snapshot
     originals = listing.originals(scores, places_of(scores, [clip_id]), field)
     _report(manual_edits.set_texts(snapshot.edits, field, {clip_id: text}, originals))
 

@@ -199,7 +199,7 @@ def _saved(study: Study, outcomes: list[Outcome], name: str) -> str:
     if not chosen:
         return f"decision {name} is not saved: there is nothing to recommend"
     clips = open_clips(study.asked.dataset)
-    known = clips.catalog.now().parts.filterable
+    known = clips.catalog.now().filterable
     saved = [parse_rules(read_decision(clips.dataset, each), scores=known) for each in chosen]
     rules = {rule.score: rule for each in saved for rule in each.rules}
     combined = Rules(tuple(rules.values()), any(each.crop for each in saved))

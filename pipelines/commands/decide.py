@@ -35,13 +35,12 @@ from pipelines.catalog.decisions.files import (
 )
 from pipelines.catalog.decisions.given_rules import preset_rules, rules_of_data
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.scores.trims import recorded_yield_s
+from pipelines.catalog.statistics.filters import recorded_filters
 from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 from pipelines.catalog.tables.read import raise_if_damaged
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND
-from pipelines.catalog.words.filters import recorded_filters
 from pipelines.catalog.words.formatting import (
     by_hand_words,
     clock,
@@ -148,7 +147,7 @@ def decide_command(
     catalog = open_catalog(dataset)
     where = catalog.dataset
     with in_parts(address), catalog.lock, transaction(where):  # the rules may start from the saved ones
-        scores = whole_scores(catalog)
+        scores = catalog.now()
         if not scores.clips:
             raise DatasetError(f"{dataset} holds no clips, so there is nothing to decide")
         base = None if preset is None else preset_rules(preset, scores, click.echo, where)
@@ -236,7 +235,7 @@ def _unscored_words(rule: dict[str, Any]) -> str:
 def _is_outdated(dataset: Dataset, name: str) -> bool:
     decision = read_decision(dataset, name)
     with in_parts():
-        scores = whole_scores(open_catalog(dataset))
+        scores = open_catalog(dataset).now()
         return outdated(scores, bounds_of(scores, decision), decision)
 
 

@@ -91,7 +91,7 @@ def command(
     found = finder.find(question, most, exact=exact or name is not None)
     for note in found.notes:
         click.echo(note, err=True)
-    rows = told(snapshot.parts, found.places)
+    rows = told(snapshot, found.places)
     matches = found.matching(min_similarity if by_cosine else min_probability)
     if not rows:
         click.echo("nothing found", err=True)

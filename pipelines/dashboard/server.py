@@ -239,8 +239,8 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
     async def decide(request: Request, name: str) -> None:
         dataset = await opened(name, "")
         if dataset is not None:
-            await background(can_mask, dataset.parts)  # else a switch would read it while all other users wait
-            for warning in mixed_version_warnings(dataset.parts, dataset.parts.measured, str(dataset.dataset)):
+            await background(can_mask, dataset.snapshot)  # else a switch would read it while all other users wait
+            for warning in mixed_version_warnings(dataset.snapshot, dataset.snapshot.measured, str(dataset.dataset)):
                 advise(warning, f"{base}/d/{quote(name)}")
             page = DecidePage(dataset, await asked(dataset, request), base)
             page.offer_training(registry.train_link)

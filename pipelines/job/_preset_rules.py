@@ -17,7 +17,7 @@ from curation.rules.rules import AMONG, EXTENDS
 from curation.rules.sampling_rules import COPIES
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.given_rules import PARTLY_APPLIED, keeping_unmeasured, partly_measured
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.spec import Spec
 from pipelines.spec.changes import stored_job
 from pipelines.spec.presets import Preset, version_in
@@ -48,7 +48,7 @@ class Gaps:
         ]
 
 
-def find_gaps(spec: Spec, scores: Scores) -> Gaps:
+def find_gaps(spec: Spec, scores: Snapshot) -> Gaps:
     """The gaps for the job's preset."""
     if not scores.ungated:
         return Gaps()
@@ -63,7 +63,7 @@ def find_gaps(spec: Spec, scores: Scores) -> Gaps:
     return Gaps([name for name in rules if not _was_measured(scores, name)], in_some_clips)
 
 
-def _was_measured(scores: Scores, rule: str) -> bool:
+def _was_measured(scores: Snapshot, rule: str) -> bool:
     """Whether any clip has a value or an error for the score that a rule reads."""
     measured = scores.measured[scores.score(_SCORES.get(rule, rule)).name]
     return bool(measured.scored or measured.failed)

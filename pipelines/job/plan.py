@@ -23,7 +23,7 @@ from curation.scoring.plan import by_stage, given_by, inputs_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision, read_rows, saved_name
 from pipelines.catalog.rows.corrected_rows import corrected_clips
-from pipelines.catalog.scores.score_table import COSTS
+from pipelines.catalog.tables.sql import COSTS
 from pipelines.errors import Refused
 from pipelines.export.header_crops import EncodedPixels, encoded_pixels
 from pipelines.export.shards.video_format import has_header_crops

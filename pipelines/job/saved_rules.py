@@ -12,7 +12,7 @@ from curation.plural import plural
 from curation.rules.rules import AMONG, RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.words.formatting import some_of
 from pipelines.job._preset_rules import Gaps
 from pipelines.job.job_filters import JobFilters, asked_filters, read_job_filters, write_job_filters
@@ -38,7 +38,7 @@ def saved_rules(dataset: Dataset, name: str) -> dict[str, Any] | None:
 class SavedChanges:
     """The filters of the job's decision that are no longer as the job has saved them."""
 
-    def __init__(self, spec: Spec, dataset: Dataset, scores: Scores, gaps: Gaps) -> None:
+    def __init__(self, spec: Spec, dataset: Dataset, scores: Snapshot, gaps: Gaps) -> None:
         self._storage, self._name, self._asked = dataset.storage, spec.decision.name, asked_filters(spec)
         self._before: dict[str, Any] = {}
         self._kept: dict[str, Any] = {}  # None stands for a filter that was removed
@@ -89,7 +89,7 @@ class SavedChanges:
         return [f"decision {self._name}: {line}" for line in lines]
 
 
-def _as_saved(spec: Spec, asked: Mapping[str, Any], scores: Scores) -> dict[str, Any]:
+def _as_saved(spec: Spec, asked: Mapping[str, Any], scores: Snapshot) -> dict[str, Any]:
     """Return the filters as a decision records them."""
     saved = {"crop": asked["crop"]}
     for name in sorted(asked, key=lambda name: name != "crop"):  # `crop` brings a rule, which a later one replaces

@@ -9,13 +9,13 @@ import shlex
 from collections.abc import Callable, Collection, Sequence
 
 from curation.clips.delivery import BOX_COLUMNS
+from curation.dataset.large_columns import id_numbers
 from curation.plural import plural
 from curation.rules.repairs import limit_of
 from curation.weights.implementations import PROFILES
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
 from pipelines.catalog.queries.cache import Catalog, open_catalog
-from pipelines.catalog.scores.clip_ids import id_numbers
 from pipelines.catalog.verdicts.decide import checksum
 from pipelines.errors import Refused
 from pipelines.job._inputs import with_stored_inputs

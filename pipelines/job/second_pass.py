@@ -18,7 +18,7 @@ from curation.scoring.plan import columns_of, expensive_columns, given_by, only
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import with_choices
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.decide import TABLE, decided, resolve
 from pipelines.job._preset_rules import find_gaps, without_gaps
@@ -62,7 +62,7 @@ def lacking_deferred_scores(spec: Spec, dataset: Dataset, *, resumed: bool) -> I
     if later:
         catalog = open_catalog(dataset)
         open_for_reading(dataset)
-        scores = catalog.now().parts
+        scores = catalog.now()
         gaps = find_gaps(spec, scores)
         fitted = without_gaps(spec, gaps)
         every = SavedChanges(spec, dataset, scores, gaps).applied_to(fitted.decision.rules)
@@ -76,7 +76,7 @@ def lacking_deferred_scores(spec: Spec, dataset: Dataset, *, resumed: bool) -> I
         yield mismatched
 
 
-def job_rules(spec: Spec, scores: Scores, rules: Mapping[str, Any] | None = None) -> Rules:
+def job_rules(spec: Spec, scores: Snapshot, rules: Mapping[str, Any] | None = None) -> Rules:
     """The rules of the job's decision, or these instead.
 
     Those on deferred scores come last, so that a clip is charged to the rule that dropped it, not to a missing score.
@@ -91,7 +91,7 @@ def job_rules(spec: Spec, scores: Scores, rules: Mapping[str, Any] | None = None
     return parse_rules(data, scores=scores.filterable)
 
 
-def preview_rules(spec: Spec, scores: Scores) -> Rules:
+def preview_rules(spec: Spec, scores: Snapshot) -> Rules:
     """The job's rules as far as the clips of an unfinished job can answer them. Raises RulesError."""
     return _cheap(job_rules(without_gaps(spec, find_gaps(spec, scores)), scores), deferred(spec))
 

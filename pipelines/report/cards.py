@@ -7,13 +7,13 @@ from typing import Any
 from curation.dataset.schema import Score
 from curation.errors import NOT_APPLICABLE
 from curation.rules.columns import BUILT_IN, OTHER
-from pipelines.catalog.scores.by_part import Scores
-from pipelines.catalog.scores.score_table import high_column, low_column
+from pipelines.catalog.scores.score_columns import high_column, low_column
+from pipelines.catalog.scores.snapshot import Snapshot
+from pipelines.catalog.statistics.filters import Count, Filter
 from pipelines.catalog.statistics.funnel import FORMATS
 from pipelines.catalog.verdicts.examples import Beside, nearest
 from pipelines.catalog.verdicts.reasons import Bound, judged_score
 from pipelines.catalog.words import formatting
-from pipelines.catalog.words.filters import Count, Filter
 from pipelines.catalog.words.reasons import filter_words
 from pipelines.report import figures
 
@@ -84,7 +84,7 @@ def has_failures(summary: Mapping[str, Any]) -> bool:
 
 
 def cards_of(
-    scores: Scores,
+    scores: Snapshot,
     bounds: Sequence[Bound],
     found: Mapping[str, Any],
     filters: Sequence[Filter],
@@ -121,13 +121,13 @@ def _stand_in(without_rule: Filter) -> Score:
     return Score(reason, doc=_GATE if reason.startswith("gate:") else _PRUNED)
 
 
-def compared_column(scores: Scores, bound: Bound) -> str:
+def compared_column(scores: Snapshot, bound: Bound) -> str:
     """Return the column whose value decides, such as `niqe|mean`. With two thresholds, it is that of the upper one."""
     score = judged_score(scores, bound.rule.score, bound.crop)
     return (low_column if bound.high is None and bound.low is not None else high_column)(score, bound.rule.frames)
 
 
-def sides_of(scores: Scores, bound: Bound) -> Iterator[tuple[str, str, Beside]]:
+def sides_of(scores: Snapshot, bound: Bound) -> Iterator[tuple[str, str, Beside]]:
     """Yield each side of a bound's thresholds, from low to high: its title, `dropped` or `kept`, and its clips."""
     score, frames = judged_score(scores, bound.rule.score, bound.crop), bound.rule.frames
 
@@ -142,7 +142,7 @@ def sides_of(scores: Scores, bound: Bound) -> Iterator[tuple[str, str, Beside]]:
         yield side("Just above: dropped", "dropped", high_column(score, frames), ">", bound.high)
 
 
-def at_edges(scores: Scores, bounds: Sequence[Bound]) -> dict[str, list[tuple[int, str]]]:
+def at_edges(scores: Snapshot, bounds: Sequence[Bound]) -> dict[str, list[tuple[int, str]]]:
     """Return by score the clips next to its thresholds, from low to high: their places, and `dropped` or `kept`."""
     sides = [(bound.rule.score, look, beside) for bound in bounds for _, look, beside in sides_of(scores, bound)]
     found: dict[str, list[tuple[int, str]]] = {bound.rule.score: [] for bound in bounds}

@@ -15,9 +15,9 @@ import jinja2
 from curation.dataset.schema import Score
 from curation.fetch.member import file_name
 from curation.url_secrets import public
+from pipelines.catalog.statistics.filters import Filter, idle_filters
 from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND
 from pipelines.catalog.words.display import has_thumbnail
-from pipelines.catalog.words.filters import Filter, idle_filters
 from pipelines.catalog.words.formatting import (
     clock,
     count,

@@ -28,11 +28,11 @@ from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision
 from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.outputs import as_owner_of_report
 from pipelines.catalog.queries.cache import Catalog, open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.clip_set import ClipSet
-from pipelines.catalog.scores.videos import counted_runs
+from pipelines.catalog.scores.snapshot import Snapshot
+from pipelines.catalog.scores.videos import counted_runs, videos_without_clips
 from pipelines.catalog.statistics.distributions import slider_summaries
+from pipelines.catalog.statistics.filters import Filter, dropping_filters, filters_of, overlaps
 from pipelines.catalog.statistics.funnel import PER_SOURCE, per_source, statistics
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.tables.unfinished import REMOVAL
@@ -42,8 +42,6 @@ from pipelines.catalog.verdicts.estimates import sample_of
 from pipelines.catalog.verdicts.examples import some_of, with_reasons
 from pipelines.catalog.verdicts.reasons import Bound, crop_limit, has_masks, judged_score
 from pipelines.catalog.words import display
-from pipelines.catalog.words.filters import Filter, dropping_filters, filters_of, overlaps
-from pipelines.catalog.words.reasons import videos_without_clips
 from pipelines.report import figures
 from pipelines.report.cards import EXAMPLES, at_edges, cards_of, compared_column
 from pipelines.report.costs import with_all_cpu_time
@@ -78,7 +76,7 @@ def _write(catalog: Catalog, name: str) -> None:
     state = made_from(where.storage, name)
     decision = read_decision(where, name)
     with catalog.lock:
-        scores = whole_scores(catalog, every_score=True)
+        scores = catalog.now().with_all_scores()
         bounds = bounds_of(scores, decision)
         found = {"decision": name} | statistics(scores, bounds)
         if audit := Audit(catalog.edits, name).result():
@@ -102,7 +100,7 @@ def as_json(data: dict[str, Any]) -> str:
 def render(
     catalog: Catalog,
     found: dict[str, Any],
-    scores: Scores,
+    scores: Snapshot,
     bounds: Sequence[Bound],
     decision: dict[str, Any],
     state: MadeFrom,
@@ -172,7 +170,7 @@ def render(
     )
 
 
-def _edges(scores: Scores, bounds: Sequence[Bound]) -> dict[str, dict[str, Any]]:
+def _edges(scores: Snapshot, bounds: Sequence[Bound]) -> dict[str, dict[str, Any]]:
     """By score, the places of the clips next to its thresholds, their sides, and the column of their values."""
     beside, found = at_edges(scores, bounds), {}
     for bound in bounds:
@@ -183,7 +181,7 @@ def _edges(scores: Scores, bounds: Sequence[Bound]) -> dict[str, dict[str, Any]]
     return found
 
 
-def _repaired(scores: Scores, kept: ClipSet, bounds: Sequence[Bound]) -> list[dict[str, Any]]:
+def _repaired(scores: Snapshot, kept: ClipSet, bounds: Sequence[Bound]) -> list[dict[str, Any]]:
     """Per kind of repair, how many of the kept clips get it, and the places of some."""
     return [
         {"kind": kind, "clips": len(clips), "shown": some_of(scores, clips, _SHOWN)}
@@ -192,7 +190,7 @@ def _repaired(scores: Scores, kept: ClipSet, bounds: Sequence[Bound]) -> list[di
     ]
 
 
-def _dropped(scores: Scores, judged: Judged, found: Sequence[Filter]) -> list[dict[str, Any]]:
+def _dropped(scores: Snapshot, judged: Judged, found: Sequence[Filter]) -> list[dict[str, Any]]:
     """Each of these filters with the places of some clips that it drops."""
     if not found:
         return []
@@ -201,7 +199,7 @@ def _dropped(scores: Scores, judged: Judged, found: Sequence[Filter]) -> list[di
     return [{"filter": drop, "shown": places} for drop, places in zip(found, shown, strict=True)]
 
 
-def _read_shown(catalog: Catalog, scores: Scores, groups: Sequence[dict[str, Any]]) -> None:
+def _read_shown(catalog: Catalog, scores: Snapshot, groups: Sequence[dict[str, Any]]) -> None:
     """Replace the places in each group's `shown` by rows with thumbnails, which are read together."""
     rows = scores.rows(sorted({place for group in groups for place in group["shown"]}), embeddings=False)
     dataset, rows = catalog.dataset, catalog.edits.refresh().overlay(rows)
@@ -231,7 +229,7 @@ def _thumbnail(row: dict[str, Any], limit: float | None = None) -> str | None:
     return "data:image/jpeg;base64," + base64.b64encode(data).decode()
 
 
-def sources_of(scores: Scores, bounds: Sequence[Bound], most: int) -> list[dict[str, Any]]:
+def sources_of(scores: Snapshot, bounds: Sequence[Bound], most: int) -> list[dict[str, Any]]:
     """The first sources by name, those without a clip first, with what the decision keeps of each."""
     result = scores.con.execute(
         "SELECT source_id, source_uri, status, reason, message, duplicate_of, duration_s, clips, "

@@ -25,7 +25,6 @@ from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision, write_decision
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.rows.journal import CONCEPT, Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts
 from pipelines.catalog.tables.tasks import over_parts
@@ -138,7 +137,7 @@ def apply(dataset: Dataset, name: str) -> list[dict[str, Any]]:
         catalog, made = open_catalog(dataset), []
         with catalog.lock, transaction(dataset):
             for record in _decisions_using(dataset, name):
-                scores = whole_scores(catalog)
+                scores = catalog.now()
                 rules = parse_rules(record, scores=scores.filterable)
                 made.append(write_decision(dataset, scores, rules, record["name"]))
         return made

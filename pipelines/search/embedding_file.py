@@ -19,7 +19,7 @@ from curation.dataset.schema import CLIPS
 from curation.scorers.embedding.scorer import FRAMES
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.scores.by_part import value_counts
+from pipelines.catalog.scores.score_columns import value_counts
 from pipelines.search.pages import Chunk, UnexpectedBytes, every_page, is_readable, numbers_at
 from workers.tasks import stop_if_abandoned
 

@@ -9,6 +9,7 @@ that model is not here, words are looked for in the captions, and `Found.notes` 
 
 from __future__ import annotations
 
+import gc
 import operator
 import os
 import re
@@ -38,13 +39,12 @@ from curation.scorers.embedding.scorer import FRAMES
 from curation.weights.implementations import SEARCH_MODEL
 from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.score_table import connect, text
+from pipelines.catalog.scores.snapshot import Snapshot
+from pipelines.catalog.tables.sql import connect, text
 from pipelines.search.towers import Towers
 from pipelines.search.vectors import Vectors, Wanted, model_of
 
@@ -104,7 +104,7 @@ class Found:
 class Finder:
     """Answers queries about one dataset, from any number of threads. What the first has to open is kept."""
 
-    def __init__(self, dataset: Dataset, scores: Scores, say: Callable[[str], None] = lambda line: None) -> None:
+    def __init__(self, dataset: Dataset, scores: Snapshot, say: Callable[[str], None] = lambda line: None) -> None:
         """It reads nothing yet. `say` is told what takes a while."""
         self._dataset, self._scores, self._say = dataset, scores, say
         self._edits = Edits(dataset)
@@ -256,10 +256,15 @@ class Finder:
 
 def finder_of(snapshot: Snapshot, say: Callable[[str], None] = lambda line: None) -> Finder:
     """The snapshot's one finder, which keeps its model loaded. `say` counts if this call makes it."""
-    return snapshot.once("finder", lambda: Finder(snapshot.dataset, snapshot.parts, say))
+
+    def make() -> Finder:
+        gc.collect()  # an earlier snapshot and its finder refer to each other, and hold a model
+        return Finder(snapshot.dataset, snapshot, say)
+
+    return snapshot.once("finder", make)
 
 
-def places_by_id(clips: Scores, clip_ids: Iterable[str]) -> dict[str, int]:
+def places_by_id(clips: Snapshot, clip_ids: Iterable[str]) -> dict[str, int]:
     """The places of those of these clips that are there."""
     wanted = list(clip_ids)
     places = places_of_ids(clips, wanted).tolist()
@@ -295,12 +300,12 @@ def read_picture(file: str | BinaryIO, name: str) -> np.ndarray:
 _TOLD = ("clip_id", "source_uri", "start_s", "duration_s", "thumbnail_size", *(f"caption_{kind}" for kind in CAPTIONS))
 
 
-def told(clips: Scores, places: Sequence[int]) -> list[dict[str, Any]]:
+def told(clips: Snapshot, places: Sequence[int]) -> list[dict[str, Any]]:
     """What is said of clips that were found, in the order given."""
     return read_columns(clips, places, _TOLD)
 
 
-def read_columns(scores: Scores, places: Sequence[int], columns: Sequence[str]) -> list[dict[str, Any]]:
+def read_columns(scores: Snapshot, places: Sequence[int], columns: Sequence[str]) -> list[dict[str, Any]]:
     """A few columns of a few clips, with `clip_id` and `place`, in the order given. An unknown column is None."""
     stored = set(scores.clip_schema.names)
     names = [name for name in ("clip_id", *columns) if name in stored]
@@ -334,7 +339,7 @@ class _Matches(NamedTuple):
 
 
 def best_captions(
-    scores: Scores, edits: Edits, words: str, without: Sequence[str], wanted: Wanted
+    scores: Snapshot, edits: Edits, words: str, without: Sequence[str], wanted: Wanted
 ) -> tuple[np.ndarray, np.ndarray]:
     """Return places, the best first, and the fraction of the words that each clip has, weighted by rarity."""
     terms = _terms(words)[:_MOST_WORDS]
@@ -349,19 +354,16 @@ def best_captions(
 
 
 def _search_part(part: PartScores, search: _Search, within: ClipSet | None) -> _Matches:
-    found = [_no_matches(search)]
     with connect() as con:
         con.register("edited", search.edited)
         con.register("transcripts", search.transcripts)
-        for rows, clips in part.stream(_READ):
-            con.register("clips", clips.append_column("place", pa.array(np.arange(rows.start, rows.stop))))
-            result = con.execute(search.sql).fetchnumpy()
-            places, held = np.asarray(result["place"], np.int64), np.asarray(result["held"], np.int64)
-            counts = _bits(held, search.words).sum(axis=0)
-            if within is not None:
-                places, held = places[within(places)], held[within(places)]
-            found.append(_Matches(part.start + places, held, counts))
-    return _first_of_each_kind(found, search.most)
+        con.register("clips", part.read(_READ).append_column("place", pa.array(np.arange(part.clips))))
+        result = con.execute(search.sql).fetchnumpy()
+    places, held = np.asarray(result["place"], np.int64), np.asarray(result["held"], np.int64)
+    counts = _bits(held, search.words).sum(axis=0)
+    if within is not None:
+        places, held = places[within(places)], held[within(places)]
+    return _first_of_each_kind([_Matches(part.start + places, held, counts)], search.most)
 
 
 def _no_matches(search: _Search) -> _Matches:

@@ -102,16 +102,8 @@ Piece = InMemory | InSegments | InFile
 
 def pieces_of(part: PartScores, model: str) -> list[Piece]:
     """Return the pieces of a part, without reading its stored embeddings."""
-    found: list[Piece] = []
-    for source, start, stop in zip(part.pieces, part.starts.tolist(), part.starts[1:].tolist(), strict=False):
-        places = slice(part.start + start, part.start + stop)
-        if start == stop:
-            continue
-        if isinstance(source, ClipPart):
-            found += _pieces_of_stored(source, places, model)
-        else:
-            found.append(InMemory(places, Rounded.of_table(source.read(EMBEDDING_COLUMNS, ()), model)))
-    return found
+    places = slice(part.start, part.start + part.clips)
+    return _pieces_of_stored(part.file, places, model) if part.clips else []
 
 
 def _pieces_of_stored(part: ClipPart, places: slice, model: str) -> list[Piece]:

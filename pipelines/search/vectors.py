@@ -17,9 +17,9 @@ import numpy as np
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.embedding.scorer import FRAMES
 from curation.storage.storage import Storage
-from pipelines.catalog.scores.by_part import Scores, reusable
 from pipelines.catalog.scores.clip_set import ClipSet
-from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.part_scores import PartScores, reusable
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.search.embedding_file import MODEL_COLUMNS, count_models, usual_model
 from pipelines.search.index import build_indexes, without_index, worth_indexing
@@ -39,7 +39,7 @@ _ROUNDING = 1e-4  # a likeness is rounded before it is compared with a cut-off
 _T = TypeVar("_T")
 
 
-def model_of(clips: Scores) -> str | None:
+def model_of(clips: Snapshot) -> str | None:
     """Return the model that most clips have an embedding of. Only those can be compared with one another."""
 
     def count() -> Counter[str]:
@@ -76,7 +76,7 @@ class Vectors:
     Its methods raise DatasetError if the embeddings have changed meanwhile.
     """
 
-    def __init__(self, storage: Storage, scores: Scores, model: str, say: Callable[[str], None]) -> None:
+    def __init__(self, storage: Storage, scores: Snapshot, model: str, say: Callable[[str], None]) -> None:
         """Build what is missing of the index in `storage`, which is the dataset's. `say` is told what takes a while."""
         self._clips = scores.clips
         pieces = list(chain.from_iterable(scores.map(pieces_of, model, step="checking embeddings")))

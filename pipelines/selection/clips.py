@@ -20,18 +20,17 @@ import pyarrow as pa
 from curation.lists.numbers import EXACT_FLOATS
 from curation.rules.repairs import OVERLAYS, limit_of
 from curation.rules.rules import Rules
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.decisions.files import check_name, names, read_decision, write_decision
 from pipelines.catalog.decisions.given_rules import GivenRules, read_rules
 from pipelines.catalog.queries import clip_columns
 from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.catalog.queries.clip_list import ClipList, places_of
-from pipelines.catalog.queries.parted_scores import whole_scores
-from pipelines.catalog.queries.snapshot import Snapshot
-from pipelines.catalog.queries.stamps import Stamps
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Change, conflict_warnings
 from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.snapshot import Snapshot
+from pipelines.catalog.scores.stamps import Stamps
 from pipelines.catalog.scores.trims import delivered_s
 from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 from pipelines.catalog.transaction import open_for_reading, transaction
@@ -58,11 +57,10 @@ def open_clips(dataset: str | Path | Dataset, decision: str | None = None) -> Cl
 
     Raises:
         DatasetError: there is no such dataset or decision.
-        SchemaError: its tables cannot be read, or are of another schema version.
     """
     clips = Clips(open_catalog(dataset))
     open_for_reading(clips.dataset)
-    clips.catalog.now()
+    check_is_dataset(clips.dataset)
     return clips if decision is None else clips.decision(decision)
 
 
@@ -158,7 +156,7 @@ class Clips:
 
     def __repr__(self) -> str:
         with self.current() as (snapshot, selected):
-            scores, clips = snapshot.parts, selected.clips_in(snapshot)
+            scores, clips = snapshot, selected.clips_in(snapshot)
             seconds = delivered_s(scores, clips.clips, _crop_limit(snapshot, selected))
         return f"<Clips of {self.path}: {len(clips)} of {scores.clips}, {formatting.clock(seconds)}>"
 
@@ -188,7 +186,7 @@ class Clips:
             if isinstance(key, slice):  # by id: after a clip before it is dropped, a position means another clip
                 return self._then(selection.Only(_ids(snapshot, clips.at(positions[key]))))
             if isinstance(key, str):
-                found = (with_ids(snapshot.parts, [key]) & clips.clips).places()
+                found = (with_ids(snapshot, [key]) & clips.clips).places()
             else:
                 position = positions[operator.index(key)]
                 found = clips.page(position, position + 1)
@@ -241,7 +239,7 @@ class Clips:
             ValueError: the rules are wrong, or name a score that the dataset does not have.
         """
         with self.catalog.lock:
-            return self._then(selection.Filter(read_rules(rules, self.dataset, self.catalog.now().parts, _warn)))
+            return self._then(selection.Filter(read_rules(rules, self.dataset, self.catalog.now(), _warn)))
 
     def decision(self, name: str = "default") -> Self:
         """The clips of this selection that a saved decision keeps."""
@@ -293,7 +291,7 @@ class Clips:
         if self._steps:
             raise ValueError("decide applies rules to a whole dataset; for a selection, use .filter(rules).save(name)")
         with self._changing(), self.catalog.lock, transaction(self.dataset):
-            scores = whole_scores(self.catalog)
+            scores = self.catalog.now()
             record = write_decision(self.dataset, scores, read_rules(rules, self.dataset, scores, _warn), name, seen)
         for warning in mixed_version_warnings(scores, record["rules"], str(self.dataset)):
             warnings.warn(warning, stacklevel=2)
@@ -307,9 +305,7 @@ class Clips:
         """
         check_name(name)
         with self._changing(), self.catalog.lock, transaction(self.dataset), self.current() as (snapshot, selected):
-            write_decision(
-                self.dataset, whole_scores(self.catalog), selection_rules.rules_for(snapshot, selected), name
-            )
+            write_decision(self.dataset, self.catalog.now(), selection_rules.rules_for(snapshot, selected), name)
             saved = type(self)(self.catalog).decision(name)
             if selected.clips_in(snapshot).is_ascending:
                 return saved
@@ -346,9 +342,7 @@ class Clips:
             if whole_videos:
                 video_choices.choose_videos(self.dataset, list(choices), self._decision_name(decision), choice)
                 return
-            chosen = manual_edits.choose(
-                self.dataset, whole_scores(self.catalog), self._decision_name(decision), choices
-            )
+            chosen = manual_edits.choose(self.dataset, self.catalog.now(), self._decision_name(decision), choices)
         if chosen.warning:
             warnings.warn(chosen.warning, stacklevel=3)
 
@@ -394,7 +388,7 @@ class Clips:
     def _replace(self, replacement: manual_edits.Replacement) -> int:
         self._fix_searches()
         with self._editing() as (snapshot, places):
-            originals = listing.originals(snapshot.parts, places, replacement.field)
+            originals = listing.originals(snapshot, places, replacement.field)
             return _changed(replacement.apply(snapshot.edits, originals))
 
     def _fix_searches(self) -> None:
@@ -416,7 +410,7 @@ class Clips:
 
     def _set_texts(self, field: str, texts: Mapping[str, str | None]) -> int:
         with self._changing(), self.catalog.lock, transaction(self.dataset):
-            scores = self.catalog.now().parts
+            scores = self.catalog.now()
             originals = listing.originals(scores, places_of(scores, list(texts)), field)
             return _changed(manual_edits.set_texts(self.catalog.edits, field, texts, originals))
 
@@ -451,7 +445,7 @@ class Clips:
         for line in conflict_warnings(done.change.conflicts if done.change else ()):
             warnings.warn(line, stacklevel=3)
         with self.current() as (snapshot, selected):
-            places = places_of(snapshot.parts, done.clip_ids)
+            places = places_of(snapshot, done.clip_ids)
             return self._clips(snapshot, places, _crop_limit(snapshot, selected), selected.rules)
 
     def undo_edit(self, change: int | None = None) -> str:
@@ -494,7 +488,7 @@ def _reader(
 
 
 def _ids(snapshot: Snapshot, places: np.ndarray) -> pa.ChunkedArray:
-    return snapshot.take(places, ["clip_id"])["clip_id"]
+    return snapshot.take_rows(places, ["clip_id"])["clip_id"]
 
 
 def _crop_limit(snapshot: Snapshot, selected: Selected) -> float | None:
@@ -503,7 +497,7 @@ def _crop_limit(snapshot: Snapshot, selected: Selected) -> float | None:
     if not selected.rules.crop:
         return None
     rule = next(rule for rule in selected.rules.rules if rule.score == "crop_loss")
-    return crop_limit(resolve(snapshot.parts, Rules((rule,), crop=True)))
+    return crop_limit(resolve(snapshot, Rules((rule,), crop=True)))
 
 
 def _changed(change: Change | None) -> int:

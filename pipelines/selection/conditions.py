@@ -17,10 +17,11 @@ from curation.rules.rules import Rule
 from curation.scorers.captions.kinds import CAPTIONS
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Edits
-from pipelines.catalog.scores.by_part import Scores, select_clips
+from pipelines.catalog.scores.by_part import select_clips
 from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.reasons import judged_score, passing_and_breaking
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -62,7 +63,7 @@ MANUAL = ("caption", "edited", "tag")
 """What conditions can name besides columns: the caption as exported, whether a text is edited, and the tags."""
 
 
-def column_of(scores: Scores, name: str) -> Score:
+def column_of(scores: Snapshot, name: str) -> Score:
     """The score or column of that name, with dots or underscores. Raises DatasetError."""
     for each in scores.filterable:
         if name in (each.name, each.column):
@@ -73,7 +74,7 @@ def column_of(scores: Scores, name: str) -> Score:
     raise DatasetError(f"no column is called {name!r}; {hint}")
 
 
-def compared_score(scores: Scores, number: Score, crop: bool) -> Score:
+def compared_score(scores: Snapshot, number: Score, crop: bool) -> Score:
     """Return the `judged_score` of a numeric column, without a pass over the clips where that can tell nothing."""
     twin = scores.by_name.get(f"{number.name}.cropped") if crop else None
     if twin is None:
@@ -81,7 +82,7 @@ def compared_score(scores: Scores, number: Score, crop: bool) -> Score:
     return twin if isinstance(twin, Column) else judged_score(scores, number.name, crop)  # a formula has every value
 
 
-def satisfying(scores: Scores, edits: Edits, condition: str, crop: bool) -> ClipSet:
+def satisfying(scores: Snapshot, edits: Edits, condition: str, crop: bool) -> ClipSet:
     """Return the clips that satisfy a condition. A clip without a value satisfies only `!=` and `!~`.
 
     Raises:
@@ -107,7 +108,7 @@ def satisfying(scores: Scores, edits: Edits, condition: str, crop: bool) -> Clip
     return ~found if is_negated else found
 
 
-def _with_number(scores: Scores, score: Score, sign: str, value: str, condition: str) -> ClipSet:
+def _with_number(scores: Snapshot, score: Score, sign: str, value: str, condition: str) -> ClipSet:
     """`=`, `>=` and `<=` select the clips that pass such a rule, and `<` and `>` those that break it."""
     number = float(_number(value, precision(score), condition))
     if has_integers(score) and abs(number) >= EXACT_FLOATS:
@@ -118,7 +119,7 @@ def _with_number(scores: Scores, score: Score, sign: str, value: str, condition:
     return breaking if sign in ("<", ">") else passing
 
 
-def _with_label(scores: Scores, edits: Edits, column: Score, sign: str, value: str, condition: str) -> ClipSet:
+def _with_label(scores: Snapshot, edits: Edits, column: Score, sign: str, value: str, condition: str) -> ClipSet:
     if sign == "=" and column.labels:
         _check(value, column.labels, condition)
     if column.name == "clip_id" and sign == "=":
@@ -132,7 +133,7 @@ def _with_label(scores: Scores, edits: Edits, column: Score, sign: str, value: s
     return scored & _with_text(scores, Text(column.column), sign, value)
 
 
-def _with_manual(scores: Scores, edits: Edits, name: str, sign: str, value: str, condition: str) -> ClipSet:
+def _with_manual(scores: Snapshot, edits: Edits, name: str, sign: str, value: str, condition: str) -> ClipSet:
     if name == "tag":
         _check(value, list(edits.tags()), condition)
         return with_ids(scores, edits.tagged(value))
@@ -143,7 +144,7 @@ def _with_manual(scores: Scores, edits: Edits, name: str, sign: str, value: str,
     return _with_text(scores, Text.of(CAPTION, edits), sign, value)
 
 
-def _with_text(scores: Scores, text: Text, sign: str, value: str) -> ClipSet:
+def _with_text(scores: Snapshot, text: Text, sign: str, value: str) -> ClipSet:
     return select_clips(scores, _has_text, text, sign, value, step=f"searching {text.column}")
 
 

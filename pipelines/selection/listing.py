@@ -13,16 +13,16 @@ from curation.scorers.captions.kinds import clip_caption
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
 from pipelines.catalog.rows.journal import CAPTION, TRANSCRIPT, Edits
-from pipelines.catalog.scores.by_part import Scores, at_places
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.large_integers import stored_integers
 from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.score_table import high_column
+from pipelines.catalog.scores.score_columns import high_column
+from pipelines.catalog.scores.snapshot import Snapshot, at_places
 from pipelines.catalog.scores.videos import clips_of_sources
+from pipelines.catalog.statistics.filters import ALL_OF, ANY_OF, FIRST, ONLY, filters_of
 from pipelines.catalog.statistics.funnel import corrected_clips
 from pipelines.catalog.verdicts.decide import Outcome, judge, repaired
 from pipelines.catalog.verdicts.reasons import OCCASIONAL, Bound, Reason, clips_with, has_masks, masked_clips
-from pipelines.catalog.words.filters import ALL_OF, ANY_OF, FIRST, ONLY, filters_of
 from pipelines.search.find import Found, Question
 from pipelines.selection.conditions import CAPTION_COLUMNS, Text, column_of, compared_score, satisfying, texts_in
 
@@ -79,7 +79,7 @@ class Answer:
 
 
 def answer(
-    scores: Scores,
+    scores: Snapshot,
     edits: Edits,
     bounds: Sequence[Bound],
     query: Query,
@@ -113,7 +113,7 @@ def answer(
     return result
 
 
-def sort_key(scores: Scores, edits: Edits, sort: str, crop: bool = False) -> SortKey:
+def sort_key(scores: Snapshot, edits: Edits, sort: str, crop: bool = False) -> SortKey:
     """Return the key for the order of a column, descending with `-` before it. Raises DatasetError."""
     descending, name = sort.startswith("-"), sort.removeprefix("-")
     if name in ("edited", "tag"):
@@ -126,13 +126,13 @@ def sort_key(scores: Scores, edits: Edits, sort: str, crop: bool = False) -> Sor
     return SortKey(texts_in, Text.of(column, edits), descending)
 
 
-def number_column(scores: Scores, name: str, crop: bool = False) -> str | None:
+def number_column(scores: Snapshot, name: str, crop: bool = False) -> str | None:
     """Return the value column of a score or column; of a per-frame score its maximum. Return None for text."""
     column = column_of(scores, name)
     return None if column.kind == "label" else high_column(compared_score(scores, column, crop), "any")
 
 
-def values_at(scores: Scores, places: np.ndarray, columns: Sequence[str]) -> pa.Table:
+def values_at(scores: Snapshot, places: np.ndarray, columns: Sequence[str]) -> pa.Table:
     """Return these value columns of some clips, in their order. There must be at least one."""
     return at_places(scores, places, _values, columns, step="reading scores", columns=columns)
 
@@ -154,12 +154,12 @@ def shown_values(result: Answer, sort: str, places: np.ndarray) -> list[Any] | N
     return list(scores.take_rows(places, [column_of(scores, name).column]).column(0).to_pylist())
 
 
-def clip_ids(scores: Scores, places: np.ndarray) -> list[str]:
+def clip_ids(scores: Snapshot, places: np.ndarray) -> list[str]:
     """The ids of these clips."""
     return list(scores.take_rows(np.asarray(places, np.int64), ["clip_id"])["clip_id"].to_pylist())
 
 
-def originals(scores: Scores, places: np.ndarray, field: str = CAPTION) -> dict[str, str | None]:
+def originals(scores: Snapshot, places: np.ndarray, field: str = CAPTION) -> dict[str, str | None]:
     """The unedited captions or transcripts of these clips, by clip id."""
     columns = [TRANSCRIPT] if field == TRANSCRIPT else CAPTION_COLUMNS
     found = {}
@@ -169,7 +169,7 @@ def originals(scores: Scores, places: np.ndarray, field: str = CAPTION) -> dict[
     return found
 
 
-def source_id(scores: Scores, name: str) -> str:
+def source_id(scores: Snapshot, name: str) -> str:
     """The id of the source with this id, URI or file name. Raises DatasetError."""
     sql = """SELECT source_id, min(source_uri) FROM sources WHERE source_id IS NOT NULL
         AND (source_id = $1 OR source_uri = $1 OR ends_with(source_uri, '/' || $1)
@@ -190,7 +190,7 @@ def source_id(scores: Scores, name: str) -> str:
 # Which clips have a verdict, such as `kept`, `repaired` or `text_area above`, and how many.
 
 
-def verdicts(scores: Scores, bounds: Sequence[Bound], result: Outcome | None = None) -> dict[str, int]:
+def verdicts(scores: Snapshot, bounds: Sequence[Bound], result: Outcome | None = None) -> dict[str, int]:
     """The number of clips that are kept, are dropped, are kept and repaired, and have each reason.
 
     `result` is the outcome of the bounds, if the caller has it already.
@@ -203,7 +203,7 @@ def verdicts(scores: Scores, bounds: Sequence[Bound], result: Outcome | None = N
     return counts | {each.text: result.total(result.has([each]))[0] for each in result.reasons}
 
 
-def with_verdict(scores: Scores, bounds: Sequence[Bound], verdict: str) -> ClipSet:
+def with_verdict(scores: Snapshot, bounds: Sequence[Bound], verdict: str) -> ClipSet:
     """Return the clips with a verdict, as `listing.Query` has it. Raises DatasetError."""
     judged = judge(scores, bounds)
     kept, found = judged.kept, judged.outcome.reasons
@@ -231,7 +231,7 @@ def named_reasons(found: Sequence[Reason], verdict: str) -> list[Reason]:
     return [reasons[text] for text in verdict.split(ANY_OF) if text in reasons]
 
 
-def _other_reasons(scores: Scores, result: Outcome, own: Sequence[Reason], *, only_earlier: bool) -> list[Reason]:
+def _other_reasons(scores: Snapshot, result: Outcome, own: Sequence[Reason], *, only_earlier: bool) -> list[Reason]:
     own_bits, others = {reason.bit for reason in own}, list[Reason]()
     for other in filters_of(result, scores.known):
         if not any(reason.bit in own_bits for reason in other.reasons):
@@ -241,7 +241,7 @@ def _other_reasons(scores: Scores, result: Outcome, own: Sequence[Reason], *, on
     return others
 
 
-def _repaired(scores: Scores, bounds: Sequence[Bound], verdict: str) -> ClipSet:
+def _repaired(scores: Snapshot, bounds: Sequence[Bound], verdict: str) -> ClipSet:
     """A clip is `repaired` if it is corrected manually, is masked, or loses pixels or frames to `crop: auto`."""
     none = ClipSet(scores.clips)
     automatic = repaired(scores, ~none) if any(bound.crop for bound in bounds) else {}

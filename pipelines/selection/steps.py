@@ -17,10 +17,10 @@ from curation.rules.sampling_rules import SPLIT
 from pipelines.catalog.decisions.files import bounds_of, read_decision, record_and_parts
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
 from pipelines.catalog.queries.saved_verdicts import kept_clips
-from pipelines.catalog.queries.snapshot import Snapshot
-from pipelines.catalog.scores.by_part import Scores, clips_where, select_clips
+from pipelines.catalog.scores.by_part import clips_where, select_clips
 from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.decide import judge, resolve
 from pipelines.catalog.verdicts.split import SPLITS, VALIDATION, held_out
 from pipelines.choices.writes import write_set
@@ -47,7 +47,7 @@ class Selected:
 
     def clips_in(self, snapshot: Snapshot) -> ClipList:
         """Return its clips, given the snapshot that it was made on."""
-        return ClipList.of(snapshot.parts, self._clips)
+        return ClipList.of(snapshot, self._clips)
 
     @property
     def places(self) -> np.ndarray:
@@ -64,7 +64,7 @@ class Step(Protocol):
 
 def everything(snapshot: Snapshot) -> Selected:
     """What the first step starts from."""
-    return Selected(ClipList(snapshot.parts), Rules())
+    return Selected(ClipList(snapshot), Rules())
 
 
 @dataclass(frozen=True)
@@ -75,7 +75,7 @@ class Filter:
     reads: ClassVar[tuple[str, ...]] = ("sets", "edits")
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        scores, clips = snapshot.parts, before.clips_in(snapshot)
+        scores, clips = snapshot, before.clips_in(snapshot)
         within = clips.clips if len(clips) < scores.clips else None
         bounds = resolve(scores, self._after(before.rules), within=within)
         clips = clips.among(judge(scores, bounds).kept)
@@ -102,7 +102,7 @@ class Decision:
     reads: ClassVar[tuple[str, ...]] = ("decisions",)
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        scores = snapshot.parts
+        scores = snapshot
         record, saved = record_and_parts(snapshot.dataset, self.name)
         kept = kept_clips(scores, saved)
         clips = before.clips_in(snapshot).among(kept)
@@ -125,7 +125,7 @@ class Split:
         if fraction is None:
             raise ValueError('no splits here; add them with .filter({"validation_split": {"fraction": "5%"}})')
         others = replace(rules, rules=tuple(rule for rule in rules.rules if rule.score != SPLIT))
-        validation = clips_where(snapshot.parts, held_out, fraction, step="splitting")
+        validation = clips_where(snapshot, held_out, fraction, step="splitting")
         return Selected(before.clips_in(snapshot).among(validation if self.name == VALIDATION else ~validation), others)
 
 
@@ -138,7 +138,7 @@ class Where:
     reads: ClassVar[tuple[str, ...]] = ("decisions", "sets", "edits")
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        scores, edits, clips = snapshot.parts, snapshot.edits.refresh(), before.clips_in(snapshot)
+        scores, edits, clips = snapshot, snapshot.edits.refresh(), before.clips_in(snapshot)
         bounds = bounds_of(scores, read_decision(snapshot.dataset, self.decision)) if self.decision else []
         search = finder_of(snapshot).matches
         answer = listing.answer(scores, edits, bounds, self.query, search, before.rules.crop, clips.clips)
@@ -154,7 +154,7 @@ class Sort:
     reads: ClassVar[tuple[str, ...]] = ("edits",)
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        key = listing.sort_key(snapshot.parts, snapshot.edits.refresh(), self.column, before.rules.crop)
+        key = listing.sort_key(snapshot, snapshot.edits.refresh(), self.column, before.rules.crop)
         return Selected(before.clips_in(snapshot).sorted_by(key), before.rules, before.record)
 
 
@@ -166,7 +166,7 @@ class Only:
     reads: ClassVar[tuple[str, ...]] = ()
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        listed = ClipList.of(snapshot.parts, _places(snapshot.parts, self.clip_ids))
+        listed = ClipList.of(snapshot, _places(snapshot, self.clip_ids))
         return Selected(listed.among(before.clips_in(snapshot).clips), before.rules)
 
 
@@ -178,11 +178,11 @@ class First:
     reads: ClassVar[tuple[str, ...]] = ()
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        key = SortKey.of_places(_places(snapshot.parts, self.clip_ids))
+        key = SortKey.of_places(_places(snapshot, self.clip_ids))
         return Selected(before.clips_in(snapshot).sorted_by(key), before.rules, before.record)
 
 
-def _places(scores: Scores, clip_ids: pa.ChunkedArray) -> np.ndarray:
+def _places(scores: Snapshot, clip_ids: pa.ChunkedArray) -> np.ndarray:
     """Return the places of those of these clips that are there, each once."""
     places = places_of_ids(scores, clip_ids)
     places = places[places >= 0]
@@ -195,7 +195,7 @@ def _places(scores: Scores, clip_ids: pa.ChunkedArray) -> np.ndarray:
 
 def rules_for(snapshot: Snapshot, selected: Selected) -> Rules:
     """Rules that keep exactly these clips: their own if those do, else one on a set of ids, which is written now."""
-    scores, rules, wanted = snapshot.parts, selected.rules, selected.clips_in(snapshot).clips
+    scores, rules, wanted = snapshot, selected.rules, selected.clips_in(snapshot).clips
     passing = judge(scores, resolve(scores, rules)).kept
     gated = select_clips(scores, _is_gated, step="finding gated clips")
     if wanted and passing.is_same(wanted - (gated - passing)):
@@ -219,4 +219,4 @@ def name_for(snapshot: Snapshot, selected: Selected) -> str:
 
 
 def _sorted_ids(snapshot: Snapshot, selected: Selected) -> list[str]:
-    return sorted(snapshot.take(selected.clips_in(snapshot).clips.places(), ["clip_id"])["clip_id"].to_pylist())
+    return sorted(snapshot.take_rows(selected.clips_in(snapshot).clips.places(), ["clip_id"])["clip_id"].to_pylist())

@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from curation.errors import CannotDecode
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.tables.media import frame_times
 from pipelines.choices import corrections, manual_edits
 from pipelines.choices.clip_changes import changing
@@ -41,14 +40,14 @@ def drop_piece(dataset: Dataset, decision: str, clip: Planned, model: Model | No
             if number > 0:
                 splits.append(corrections.split(catalog, clip_id, start_s))
                 clip_id = splits[-1].clip_ids[1]
-        chosen = manual_edits.choose(dataset, whole_scores(catalog), decision, {clip_id: "drop"})
+        chosen = manual_edits.choose(dataset, catalog.now(), decision, {clip_id: "drop"})
     return Dropped(clip_id, chosen.before[clip_id], [each.change.number for each in splits if each.change])
 
 
 def restore_piece(dataset: Dataset, decision: str, dropped: Dropped) -> None:
     """Undo `drop_piece`. Raises DatasetError if its clip was corrected since."""
     with changing(dataset) as catalog:
-        manual_edits.choose(dataset, whole_scores(catalog), decision, {dropped.clip_id: dropped.earlier_choice})
+        manual_edits.choose(dataset, catalog.now(), decision, {dropped.clip_id: dropped.earlier_choice})
         for number in reversed(dropped.splits):
             manual_edits.undo(catalog.edits, number)
 

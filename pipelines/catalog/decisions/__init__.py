@@ -1,1 +1,1 @@
-"""Saving, reading and comparing decisions, and the splits and sets that they use."""
+"""Saving, reading and comparing decisions."""

@@ -17,10 +17,9 @@ import pyarrow.parquet as pq
 
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
-from pipelines.catalog.rows.parts import ClipPart
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.score_table import connect
+from pipelines.catalog.scores.snapshot import Snapshot
+from pipelines.catalog.tables.sql import connect
 from pipelines.catalog.verdicts.decide import decided_part, judge_part
 from pipelines.catalog.verdicts.reasons import Bound, Reason, columns_read, occurring, reasons
 from pipelines.catalog.verdicts.split import COLUMN, SPLITS, held_out
@@ -99,13 +98,13 @@ def part_rows(part: PartScores, found: Sequence[Reason], fraction: Fraction | No
     return rows.append_column(COLUMN, pa.array(SPLITS).take(held_out(part, fraction).view(np.int8)))
 
 
-def write_parts(scores: Scores, bounds: Sequence[Bound]) -> list[Entry]:
+def write_parts(scores: Snapshot, bounds: Sequence[Bound]) -> list[Entry]:
     """Write the rows of a large dataset. They are nobody's until a manifest lists them."""
     found = reasons(scores, bounds)
     return list(scores.map(_write_part, found, fraction_of(bounds), step="writing rows", columns=columns_read(found)))
 
 
-def write_unsaved(scores: Scores, bounds: Sequence[Bound], folder: str) -> list[DecisionPart]:
+def write_unsaved(scores: Snapshot, bounds: Sequence[Bound], folder: str) -> list[DecisionPart]:
     """Write the rows that the bounds would give into a folder of this machine, a file for each part."""
     found = reasons(scores, bounds)
     entries = scores.map(_unsaved_part, found, folder, step="applying the rules", columns=columns_read(found))
@@ -113,24 +112,17 @@ def write_unsaved(scores: Scores, bounds: Sequence[Bound], folder: str) -> list[
 
 
 def _unsaved_part(part: PartScores, found: Sequence[Reason], folder: str) -> Entry:
-    return write_rows(Storage(folder), decided_part(part, found), _file_of(part).name)
+    return write_rows(Storage(folder), decided_part(part, found), part.file.name)
 
 
 def _write_part(part: PartScores, found: Sequence[Reason], fraction: Fraction | None) -> Entry:
     judge_part(part, found)  # stored for the record and the report, while the scores are in memory
     entry = part.reused(_new_part, occurring(found), fraction)
-    return entry if Storage(_file_of(part).root).exists(entry["file"]) else _new_part(part, found, fraction)
+    return entry if Storage(part.file.root).exists(entry["file"]) else _new_part(part, found, fraction)
 
 
 def _new_part(part: PartScores, found: Sequence[Reason], fraction: Fraction | None) -> Entry:
-    file = _file_of(part)
-    return write_rows(Storage(file.root), part_rows(part, found, fraction), file.name)
-
-
-def _file_of(part: PartScores) -> ClipPart:
-    (file,) = part.pieces
-    assert isinstance(file, ClipPart)
-    return file
+    return write_rows(Storage(part.file.root), part_rows(part, found, fraction), part.file.name)
 
 
 def write_rows(storage: Storage, rows: pa.Table, clips_file: str | None) -> Entry:

@@ -15,6 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.large_columns import ODD, id_numbers
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.rules.repairs import limit_of, masks_overlays
 from curation.stored_records import parse_record
@@ -23,7 +24,6 @@ from pipelines.catalog.decisions._parts import DecisionPart
 from pipelines.catalog.decisions.files import decision_parts, read_decision, saved_name
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
 from pipelines.catalog.rows.journal import AUDIT, CORRECTING, Change, Edits, counted
-from pipelines.catalog.scores.clip_ids import ODD, id_numbers
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.verdicts.reasons import DROPPED_BY_HAND, OCCASIONAL

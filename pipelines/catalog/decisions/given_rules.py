@@ -22,7 +22,7 @@ from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import names, read_decision, saved_name
 from pipelines.catalog.migrations.run import read_migrated
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.reasons import judged_score, read_for
 
 PARTLY_APPLIED = "these rules apply only to the clips that have their score"
@@ -31,7 +31,7 @@ GivenRules = Rules | Mapping[str, Any] | str | Path
 Say = Callable[[str], object]
 
 
-def read_rules(given: GivenRules, dataset: Dataset, scores: Scores, say: Say) -> Rules:
+def read_rules(given: GivenRules, dataset: Dataset, scores: Snapshot, say: Say) -> Rules:
     """The rules for this dataset. `say` is told which of a preset's were left out. Raises RulesError or OSError."""
     if isinstance(given, Path) or (isinstance(given, str) and given.endswith((".yaml", ".yml"))):
         try:
@@ -43,7 +43,7 @@ def read_rules(given: GivenRules, dataset: Dataset, scores: Scores, say: Say) ->
     return rules_of_data(given, dataset, scores, say)
 
 
-def preset_rules(name: str, scores: Scores, say: Say, dataset: Dataset | None = None) -> Rules:
+def preset_rules(name: str, scores: Snapshot, say: Say, dataset: Dataset | None = None) -> Rules:
     """A preset's rules, as far as the dataset has their scores; see also `with_job_rules`."""
     rules, left_out = fitted(name, scores)
     if left_out:
@@ -53,7 +53,7 @@ def preset_rules(name: str, scores: Scores, say: Say, dataset: Dataset | None = 
     return rules if dataset is None else with_job_rules(name, rules, dataset, scores, say)
 
 
-def with_job_rules(preset: str, rules: Rules, dataset: Dataset, scores: Scores, say: Say) -> Rules:
+def with_job_rules(preset: str, rules: Rules, dataset: Dataset, scores: Snapshot, say: Say) -> Rules:
     """Add the job's own decision to the rules of a later stage's preset, so that no stage undoes its cleaning.
 
     The clips that a person has dropped there stay dropped.
@@ -86,7 +86,7 @@ def _job_decision(dataset: Dataset) -> str:
     return "default"
 
 
-def rules_of_data(data: Any, dataset: Dataset, scores: Scores, say: Say, base: Rules | None = None) -> Rules:
+def rules_of_data(data: Any, dataset: Dataset, scores: Snapshot, say: Say, base: Rules | None = None) -> Rules:
     """Rules from their YAML data, on top of what they extend, or else of `base`."""
     with naming_odd_spaces(data, RulesError):
         if isinstance(data, Mapping) and EXTENDS in data:
@@ -98,7 +98,7 @@ def rules_of_data(data: Any, dataset: Dataset, scores: Scores, say: Say, base: R
         return own if base is None else _on_top(base, own, _as_written(data))
 
 
-def _extended(name: Any, dataset: Dataset, scores: Scores, say: Say) -> Rules:
+def _extended(name: Any, dataset: Dataset, scores: Snapshot, say: Say) -> Rules:
     if isinstance(name, str) and saved_name(dataset, name):
         return parse_rules(read_decision(dataset, name), scores=scores.filterable)
     if name in presets.names():
@@ -135,12 +135,12 @@ def _on_top(base: Rules, own: Rules, written: Mapping[str, Any]) -> Rules:
     return with_changes(combined, choices_of(own)) if choices_of(own) else combined
 
 
-def fitted(name: str, scores: Scores) -> tuple[Rules, list[str]]:
+def fitted(name: str, scores: Snapshot) -> tuple[Rules, list[str]]:
     """The preset's rules for this dataset, and the scores whose rules were left out because nothing measured them."""
     return _fitted(presets.read(name), scores)
 
 
-def _fitted(data: Mapping[str, Any], scores: Scores) -> tuple[Rules, list[str]]:
+def _fitted(data: Mapping[str, Any], scores: Snapshot) -> tuple[Rules, list[str]]:
     wanted: Mapping[str, Any] = data["rules"]
     if data.get("crop") == "auto":
         wanted = {"crop_loss": None, **wanted}
@@ -160,7 +160,7 @@ def _fitted(data: Mapping[str, Any], scores: Scores) -> tuple[Rules, list[str]]:
     return rules, [each for each in wanted if each not in kept]
 
 
-def partly_measured(rules: Mapping[str, Any], scores: Scores, *, crop: bool) -> list[str]:
+def partly_measured(rules: Mapping[str, Any], scores: Snapshot, *, crop: bool) -> list[str]:
     """The rules whose score some clips have, while others have neither a value nor an error.
 
     Percentages of a model's score are not among them: a job may run a model only on the clips that it still keeps.

@@ -12,14 +12,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.large_columns import id_numbers
 from curation.dataset.schema import BY_HAND
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, DecisionPart, Entry, fraction_of, part_rows, write_rows
 from pipelines.catalog.decisions.files import decision_parts, store
-from pipelines.catalog.scores.by_part import Scores
-from pipelines.catalog.scores.clip_ids import id_numbers, with_ids
+from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.verdicts.decide import checksum
 from pipelines.catalog.verdicts.reasons import Bound, Reason, columns_read, reasons
@@ -34,7 +35,7 @@ def _saved(part: DecisionPart, clip_ids: pa.Array) -> pa.Table:
     return _with(part.read(), clip_ids)
 
 
-def current_rows(scores: Scores, bounds: Sequence[Bound], clip_ids: pa.Array) -> list[pa.Table]:
+def current_rows(scores: Snapshot, bounds: Sequence[Bound], clip_ids: pa.Array) -> list[pa.Table]:
     """The rows that these clips would get now."""
     found, only = reasons(scores, bounds), with_ids(scores, clip_ids.to_pylist())
     given = (found, fraction_of(bounds), clip_ids)
@@ -45,7 +46,7 @@ def _current(part: PartScores, found: Sequence[Reason], fraction: Any, clip_ids:
     return _with(part_rows(part, found, fraction), clip_ids)
 
 
-def is_current(dataset: Dataset, name: str, scores: Scores, bounds: Sequence[Bound], ignored: pa.Array) -> bool:
+def is_current(dataset: Dataset, name: str, scores: Snapshot, bounds: Sequence[Bound], ignored: pa.Array) -> bool:
     """Whether the bounds give the saved rows, apart from those of the `ignored` clips."""
     found = reasons(scores, bounds)
     saved = over_parts(_saved_sum, decision_parts(dataset, name), ignored, step=f"reading {name}")

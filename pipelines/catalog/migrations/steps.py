@@ -9,12 +9,12 @@ import pyarrow as pa
 
 from curation.data_files import read_yaml
 from curation.dataset.job_inputs import JobInputs, input_folders
+from curation.dataset.large_columns import id_numbers
 from curation.fetch.passwords import hidden_in_spec, remember_spec
 from curation.lists.layout import plain_name
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.migrations.inputs import UNCOMPARED, mark_inputs
 from pipelines.catalog.migrations.presets import preset_of_job
-from pipelines.catalog.scores.clip_ids import id_numbers
 
 Record = dict[str, Any]
 

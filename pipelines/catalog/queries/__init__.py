@@ -1,1 +1,1 @@
-"""A dataset opened for queries: its snapshot in DuckDB, its scores, and their one cache."""
+"""The open datasets of a process, and lists and tables of their clips."""

@@ -6,11 +6,10 @@ import weakref
 from pathlib import Path
 from typing import Any
 
-from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.queries.snapshot import Snapshot
-from pipelines.catalog.queries.stamps import current_files
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.scores.snapshot import Snapshot
+from pipelines.catalog.scores.stamps import current_files
 
 
 class Catalog:
@@ -31,7 +30,6 @@ class Catalog:
         self._opening = threading.Lock()
         self._snapshot: Snapshot | None = None
 
-    @as_listed()
     def now(self) -> Snapshot:
         """The tables as they are now. Raises DatasetError or SchemaError."""
         with self._opening:

@@ -15,10 +15,10 @@ from curation.rules.columns import DERIVED
 from curation.rules.repairs import floats
 from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER, EDITED
 from curation.scorers.transcript import writing
-from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.corrected_times import delivered_columns
 from pipelines.catalog.rows.journal import TAGS
 from pipelines.catalog.scores.score_columns import nullable
+from pipelines.catalog.scores.snapshot import Snapshot
 
 _MANUAL = pa.schema([(EDITED, pa.string()), (writing.EDITED, pa.string()), (TAGS, pa.list_(pa.string()))])
 _LARGE = ("embedding", "fingerprint", "copy_signature")
@@ -33,7 +33,7 @@ _ROWS_IN_PYTHON = 4096
 
 def names(snapshot: Snapshot) -> list[str]:
     """All columns."""
-    stored = snapshot.parts.clip_schema.names
+    stored = snapshot.clip_schema.names
     return list(dict.fromkeys([*stored, *(each.column for each in DERIVED), *_MANUAL.names, CAPTION]))
 
 
@@ -50,13 +50,13 @@ def checked(snapshot: Snapshot, asked: Sequence[str] | None) -> list[str]:
 
 def table(snapshot: Snapshot, places: np.ndarray, wanted: Sequence[str]) -> pa.Table:
     """These columns of these clips, in their order. No other column is read, but `clip_id` and a formula's inputs."""
-    stored = [name for name in wanted if name in snapshot.parts.clip_schema.names]
+    stored = [name for name in wanted if name in snapshot.clip_schema.names]
     derived = [each for each in DERIVED if each.column in wanted and each.column not in stored]
     inputs = [name for each in derived for name in each.reads]
     has_caption = CAPTION in wanted and CAPTION not in stored  # a user's own column can have this name
     if has_caption:
         inputs += [name for name in CAPTION_ORDER if name != EDITED]
-    found = snapshot.take(places, list(dict.fromkeys(["clip_id", *stored, *inputs])))
+    found = snapshot.take_rows(places, list(dict.fromkeys(["clip_id", *stored, *inputs])))
     for each in derived:
         found = found.append_column(each.column, nullable(each.numbers(found)))
     if has_caption or set(_MANUAL.names).intersection(wanted):

@@ -12,10 +12,10 @@ import pyarrow.compute as pc
 
 from curation.dataset.large_columns import reordered
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 
 _LEAST_SORTED = 1024  # clips; further pages then need no pass over the parts
 
@@ -68,7 +68,7 @@ class ClipList:
         known: the places of its first clips, as far as they were asked for.
     """
 
-    def __init__(self, scores: Scores, clips: ClipSet | None = None, keys: Sequence[SortKey] = ()) -> None:
+    def __init__(self, scores: Snapshot, clips: ClipSet | None = None, keys: Sequence[SortKey] = ()) -> None:
         """`clips`: by default all."""
         self.scores, self.keys = scores, tuple(keys)
         self.clips = ClipSet.everything(scores.clips) if clips is None else clips
@@ -77,7 +77,7 @@ class ClipList:
         self.known = np.empty(0, np.int64) if listed is None else listed[self.clips.has(listed)]
 
     @classmethod
-    def of(cls, scores: Scores, clips: ClipList | np.ndarray | Sequence[int]) -> ClipList:
+    def of(cls, scores: Snapshot, clips: ClipList | np.ndarray | Sequence[int]) -> ClipList:
         """Return a list as it is, or that of some different places in their order."""
         if isinstance(clips, ClipList):
             return clips
@@ -159,7 +159,7 @@ def _sorted(table: pa.Table, keys: Sequence[SortKey], count: int) -> pa.Table:
     return reordered(table, np.asarray(pc.sort_indices(table, order), np.int64)[:count])
 
 
-def places_of(scores: Scores, ids: Sequence[str]) -> np.ndarray:
+def places_of(scores: Snapshot, ids: Sequence[str]) -> np.ndarray:
     """The places of clips. Raises DatasetError for an id that is not in the dataset."""
     places = places_of_ids(scores, ids)
     if (places < 0).any():

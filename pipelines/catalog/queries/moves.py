@@ -7,8 +7,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
-from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.snapshot import Snapshot
 
 
 class _Changed(NamedTuple):
@@ -18,7 +18,7 @@ class _Changed(NamedTuple):
     rows: pa.Table
 
     @classmethod
-    def of(cls, scores: PartedScores, other: PartedScores) -> "_Changed":
+    def of(cls, scores: Snapshot, other: Snapshot) -> "_Changed":
         parts = [
             rows for state, rows in zip(scores.states, scores.part_rows(), strict=True) if state not in other.states
         ]
@@ -29,7 +29,7 @@ class _Changed(NamedTuple):
 class Moves:
     """The way from the places of `old` to those of `new`. The files of both must still be there."""
 
-    def __init__(self, old: PartedScores, new: PartedScores) -> None:
+    def __init__(self, old: Snapshot, new: Snapshot) -> None:
         self._old, self._new = old, new
         self._before, after = _Changed.of(old, new), _Changed.of(new, old)
         rows = pc.index_in(self._before.rows["clip_id"], after.rows["clip_id"]).fill_null(-1).to_numpy()

@@ -9,11 +9,10 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision, saved_name
 from pipelines.catalog.decisions.given_rules import fitted, preset_rules
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import recorded_yield_s
+from pipelines.catalog.statistics.filters import recorded_filters
 from pipelines.catalog.verdicts.decide import resolve, summary
-from pipelines.catalog.words.filters import recorded_filters
 from pipelines.catalog.words.formatting import clip_count, clock, count, repair_words
 
 
@@ -29,7 +28,7 @@ class Tier(NamedTuple):
     rules: Rules | None
 
 
-def tiers(dataset: Dataset, scores: Scores) -> list[Tier]:
+def tiers(dataset: Dataset, scores: Snapshot) -> list[Tier]:
     """Return both tiers; none for a dataset without the scores of `clean`, or whose decisions cannot be applied."""
     if not fitted(presets.DEFAULT, scores)[0].rules:
         return []
@@ -39,7 +38,7 @@ def tiers(dataset: Dataset, scores: Scores) -> list[Tier]:
         return []
 
 
-def _tier(dataset: Dataset, scores: Scores, preset: str) -> Tier:
+def _tier(dataset: Dataset, scores: Snapshot, preset: str) -> Tier:
     if decision := saved_name(dataset, preset):
         rules, record = None, read_decision(dataset, decision)
     else:
@@ -53,7 +52,7 @@ def _tier(dataset: Dataset, scores: Scores, preset: str) -> Tier:
 def tier_lines(dataset: Dataset) -> list[str]:
     """Lines for a job's summary."""
     lines = []
-    for tier in tiers(dataset, whole_scores(open_catalog(dataset))):
+    for tier in tiers(dataset, open_catalog(dataset).now()):
         if not tier.clips:
             state = f"most often: {tier.main_filter}"
         elif tier.decision:
@@ -67,7 +66,7 @@ def tier_lines(dataset: Dataset) -> list[str]:
 
 def clean_preview(dataset: Dataset, decision: str) -> list[str]:
     """Lines for the summary of a job that has no rules; none where the preset's scores are not measured."""
-    scores = whole_scores(open_catalog(dataset))
+    scores = open_catalog(dataset).now()
     rules, _ = fitted("clean", scores)
     if not rules.rules:
         return []

@@ -7,13 +7,12 @@ import numpy as np
 import pyarrow as pa
 
 from pipelines.catalog.decisions.files import DecisionPart, parts_in_sql
-from pipelines.catalog.queries.parted_scores import PartedScores
-from pipelines.catalog.rows.parts import ClipPart
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 
 
-def kept_clips(scores: PartedScores, saved: Sequence[DecisionPart]) -> ClipSet:
+def kept_clips(scores: Snapshot, saved: Sequence[DecisionPart]) -> ClipSet:
     """Return the clips that these rows of a decision keep. Raises OSError if the decision is replaced meanwhile.
 
     Most files of a large decision have the rows of one file of clips, in their order. Only the others are joined by id.
@@ -34,9 +33,7 @@ def kept_clips(scores: PartedScores, saved: Sequence[DecisionPart]) -> ClipSet:
 
 def _kept_in(part: PartScores, by_clips_file: Mapping[str, DecisionPart]) -> tuple[str | None, np.ndarray]:
     """Return the decision's file that has exactly this part's clips, if there is one, and the bits that it keeps."""
-    (file,) = part.pieces
-    assert isinstance(file, ClipPart)
-    saved = by_clips_file.get(file.name)
+    saved = by_clips_file.get(part.file.name)
 
     def read() -> tuple[str | None, np.ndarray]:
         if saved is not None and saved.clips == part.clips:

@@ -67,7 +67,7 @@ class CorrectedRows:
 
     Attributes:
         stored_ids: by the id of each corrected clip, those of the stored clips that it is made of.
-        joined_parts: as `Scores.joined_parts`.
+        joined_parts: as `Snapshot.joined_parts`.
         job_findings: by the id of each clip with other footage and no manual crop, what scoring it starts from.
     """
 

@@ -22,9 +22,9 @@ from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset, is_compacted, is_segment
 from pipelines.catalog.rows.corrected_rows import CorrectedRows, Row
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.scores.score_table import connect, open_sources
 from pipelines.catalog.tables.read import read_batches
 from pipelines.catalog.tables.spill import current_source_files
+from pipelines.catalog.tables.sql import connect, open_sources
 from pipelines.catalog.tables.tasks import over_parts
 
 SMALL_FILES = 8
@@ -173,5 +173,5 @@ def _is_corrected(part: ClipPart, corrections: CorrectedRows) -> bool:
 
 
 def joined_parts(parts: Iterable[ClipPart]) -> Sequence[tuple[str, Row]]:
-    """As `Scores.joined_parts`."""
+    """As `Snapshot.joined_parts`."""
     return next((part.corrections.joined_parts for part in parts if part.corrections), [])

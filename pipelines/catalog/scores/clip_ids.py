@@ -6,27 +6,27 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from pipelines.catalog.scores.by_part import Scores, lasting, stored_rows
+from curation.dataset.large_columns import ODD, id_numbers  # noqa: F401
 from pipelines.catalog.scores.clip_set import ClipSet
-from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.part_scores import PartScores, lasting
+from pipelines.catalog.scores.snapshot import Snapshot, stored_rows
 
-ODD = np.uint64(0x9E3779B97F4A7C15)  # 2^64 over the golden ratio: spreads the bits of what it multiplies
 _REMEMBERED_IDS = 100_000
 
 
-def with_ids(scores: Scores, clip_ids: Sequence[str] | pa.Array | pa.ChunkedArray) -> ClipSet:
+def with_ids(scores: Snapshot, clip_ids: Sequence[str] | pa.Array | pa.ChunkedArray) -> ClipSet:
     """The clips that have one of these ids."""
     places = places_of_ids(scores, clip_ids)
     return ClipSet.at(scores.clips, [places[places >= 0]])
 
 
-def known_places(scores: Scores) -> dict[str, int]:
+def known_places(scores: Snapshot) -> dict[str, int]:
     """Return the places that `places_of_ids` need not look up, by clip id. Whoever has read a clip may add it."""
     known: dict[str, int] = scores.once("known places", dict)
     return known
 
 
-def places_of_ids(scores: Scores, clip_ids: Sequence[str] | pa.Array | pa.ChunkedArray) -> np.ndarray:
+def places_of_ids(scores: Snapshot, clip_ids: Sequence[str] | pa.Array | pa.ChunkedArray) -> np.ndarray:
     """Return the place of each of these clips, or -1 if there is no such clip."""
     if len(clip_ids) > _REMEMBERED_IDS:
         return _looked_up(scores, clip_ids)
@@ -41,7 +41,7 @@ def places_of_ids(scores: Scores, clip_ids: Sequence[str] | pa.Array | pa.Chunke
     return np.array([places[each] for each in ids], np.int64)
 
 
-def _looked_up(scores: Scores, clip_ids: Sequence[str] | pa.Array | pa.ChunkedArray) -> np.ndarray:
+def _looked_up(scores: Snapshot, clip_ids: Sequence[str] | pa.Array | pa.ChunkedArray) -> np.ndarray:
     ids = clip_ids if isinstance(clip_ids, pa.ChunkedArray) else pa.chunked_array([pa.array(clip_ids, pa.string())])
     likely = ClipSet.at(scores.clips, _with_numbers(scores, np.unique(id_numbers(ids))))
     if not likely:
@@ -51,22 +51,12 @@ def _looked_up(scores: Scores, clip_ids: Sequence[str] | pa.Array | pa.ChunkedAr
     return np.asarray(found["place"].take(rows).fill_null(-1), np.int64)
 
 
-def _with_numbers(scores: Scores, ascending: np.ndarray) -> Iterator[np.ndarray]:
+def _with_numbers(scores: Snapshot, ascending: np.ndarray) -> Iterator[np.ndarray]:
     """Yield, for each part, the places of the clips that have one of these `id_numbers`."""
     for numbers, start in zip(scores.map(clip_numbers, step="finding clips"), scores.part_starts, strict=False):
         # Unlike `np.isin`, this does not sort the wanted numbers again for each part.
         nearest = ascending.take(np.searchsorted(ascending, numbers), mode="clip")
         yield start + np.flatnonzero(nearest == numbers)
-
-
-def id_numbers(clip_ids: pa.ChunkedArray) -> np.ndarray:
-    """Half of each id as a number: uint64."""
-    if not len(clip_ids):
-        return np.empty(0, np.uint64)
-    halves = pc.binary_slice(pc.ascii_rpad(clip_ids, 16).cast(pa.binary()), 0, 16)
-    halves = halves.cast(pa.binary(16)).combine_chunks()  # of a fixed size, an array has no limit of 2 GiB
-    words = np.frombuffer(halves.buffers()[1], np.uint64, 2 * (halves.offset + len(halves))).reshape(-1, 2)
-    return np.asarray(words[halves.offset :, 0] ^ words[halves.offset :, 1] * ODD)
 
 
 def clip_numbers(part: PartScores) -> np.ndarray:

@@ -47,7 +47,7 @@ class ClipSet:
 
     @classmethod
     def joined(cls, starts: Sequence[int], bits: Iterable[np.ndarray]) -> ClipSet:
-        """From the `bits` of each part. `starts`: as `Scores.part_starts`."""
+        """From the `bits` of each part. `starts`: as `Snapshot.part_starts`."""
         made = cls(starts[-1])
         for start, some in zip(starts[:-1], bits, strict=True):
             shifted = np.packbits(np.concatenate([np.zeros(start % 8, np.uint8), np.unpackbits(some)]))

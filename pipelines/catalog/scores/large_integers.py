@@ -13,9 +13,10 @@ import pyarrow.compute as pc
 
 from curation.lists.numbers import is_large_integer
 from curation.rules.columns import has_integers
-from pipelines.catalog.scores.by_part import Scores, clips_where
+from pipelines.catalog.scores.by_part import clips_where
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 
 _INT64 = np.iinfo(np.int64)
 
@@ -30,7 +31,7 @@ def stored_integers(part: PartScores, column: str) -> pa.ChunkedArray:
     return part.stored([column]).column(0)
 
 
-def clips_beyond(scores: Scores, column: str, side: str, bound: int) -> ClipSet:
+def clips_beyond(scores: Snapshot, column: str, side: str, bound: int) -> ClipSet:
     """Return the clips whose value is `below` or `above` the bound."""
     return clips_where(scores, _is_beyond, column, side, bound, step=f"comparing {column}")
 
@@ -43,7 +44,7 @@ def _is_beyond(part: PartScores, column: str, side: str, bound: int) -> np.ndarr
     return np.asarray(compare(np.asarray(values.fill_null(bound)), np.int64(bound)))
 
 
-def integer_at(scores: Scores, column: str, place: int, rounded: float, within: ClipSet | None) -> int:
+def integer_at(scores: Snapshot, column: str, place: int, rounded: float, within: ClipSet | None) -> int:
     """Return the value at a place in ascending order, given the float that it rounds to."""
     equal = Counter[int]()
     for lower, counts in scores.map(_around, column, rounded, within, step="finding percentiles", columns=[column]):

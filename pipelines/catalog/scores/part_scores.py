@@ -1,41 +1,39 @@
-"""The scores of one part of a dataset's clips: what a function that `Scores.map` calls can ask for."""
+"""The scores of one part of a dataset's clips: what a function that `Snapshot.map` calls can ask for."""
 
 from __future__ import annotations
 
 import hashlib
 import io
 import pickle
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
-from functools import cached_property, partial
-from typing import Any, NamedTuple, Protocol, TypeVar
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from functools import cached_property, partial, wraps
+from typing import Any, NamedTuple, TypeVar
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.large_columns import by_piece
 from curation.dataset.schema import Score
 from curation.rules.columns import OTHER, WITHOUT_COLUMN, Column, filterable, precision
+from pipelines.catalog.rows.parts import ClipPart
 from pipelines.catalog.scores.clip_set import Spaced
 from pipelines.catalog.scores.score_columns import (
-    Columns,
     Provenance,
-    columns_of,
+    ScoreValues,
     gather,
     is_absent,
-    missing_bits,
     recoded,
     repetitive,
+    sorted_codes,
+    whole_us,
 )
 
+_Function = TypeVar("_Function", bound=Callable[..., Any])
 # ----------------------------------------------------------------------------------------------------------------------
 # Where the results of queries on some clips are kept, so that they are not computed again.
 
 Call = tuple[Any, ...]
 """A function's name and its arguments."""
-Cache = Callable[[Call, Callable[[], Any]], Any]
-"""Given a call and a function that computes it, returns the stored result, or computes and stores it."""
 Missing = Callable[[list[int]], Sequence[Any]]
 """Given the positions of some keys in their list, computes a result for each."""
 
@@ -55,8 +53,7 @@ class Results:
     This class keeps only those of `once`. A dataset's parts have a subclass that keeps the others as well.
     """
 
-    def __init__(self, cache: Cache | None = None) -> None:
-        self._cache = cache
+    def __init__(self) -> None:
         self._answers: dict[Hashable, Any] = {}
 
     def once(self, key: Hashable, compute: Callable[[], Any]) -> Any:
@@ -75,7 +72,7 @@ class Results:
         Args:
             is_lasting: it depends on no threshold, so it is worth storing also while a person tries some.
         """
-        return compute() if self._cache is None else self._cache(call, compute)
+        return compute()
 
     def each(self, call: Call, keys: Sequence[str], compute: Missing, *, is_lasting: bool = False) -> list[Any]:
         """Return a result for each key, as `reused` does. Only those that no earlier call has given are computed."""
@@ -87,19 +84,12 @@ class Results:
 _T = TypeVar("_T")
 
 
-class Piece(Protocol):
-    """Rows that are read together, such as a file. It may also have `take(rows, columns)`, to read only a few."""
+class _Durations(NamedTuple):
+    """What is known of clips without any score. The codes in `gate` stand for `gates`, from 1 on."""
 
-    def read(self, columns: Sequence[str], encoded: Collection[str]) -> pa.Table:
-        """These columns. Those in `encoded` may be given as dictionaries."""
-
-
-class _Read(NamedTuple):
-    """One score of a part. The codes of a label stand for the part's own `labels`."""
-
-    values: dict[str, np.ndarray]
-    provenance: Provenance
-    labels: list[str]
+    us: np.ndarray
+    gate: np.ndarray
+    gates: list[str]
 
 
 def score_of(by_name: Mapping[str, Score], column: str) -> Score:
@@ -111,38 +101,35 @@ class PartScores:
     """Some clips. A score is read when it is first asked for, and then kept.
 
     Attributes:
-        starts: the first row of each piece, and the number of rows.
+        file: where they are stored.
+        clips: their number.
         start: the place of its first clip among all parts.
         gates, labels: those of all parts, so that a code means the same in each; empty while they are not known.
         results: what is kept of earlier calls on the same clips.
     """
 
-    starts: np.ndarray
-    start: int
-
     def __init__(
         self,
-        pieces: Sequence[Piece],
-        starts: Sequence[int],
-        schema: pa.Schema,
+        file: ClipPart,
+        clips: int,
+        results: Results,
         *,
         start: int = 0,
         wanted: Sequence[Score] = (),
         gates: Sequence[str] = (),
         labels: Mapping[str, list[str]] | None = None,
-        cache: Cache | Results | None = None,
     ) -> None:
-        """`wanted`: the scores that are read together. `cache`: for the results of `reusable` functions."""
-        self.pieces, self.clip_schema = pieces, schema
-        self.starts, self.start, self.clips = np.array(starts), start, int(starts[-1])
+        """`wanted`: the scores that are read together."""
+        self.file, self.clip_schema = file, file.schema
+        self.start, self.clips = start, clips
         self.gates, self.labels = list(gates), dict(labels or {})
-        self.results = cache if isinstance(cache, Results) else Results(cache)
+        self.results = results
         self._wanted = wanted
         self._context = [score.name for score in wanted], list(gates), dict(self.labels)
         self._values: dict[str, np.ndarray] = {}
         self._provenance_of: dict[str, Provenance] = {}
         self._with_models = set[str]()
-        self._durations: Columns | None = None
+        self._durations: _Durations | None = None
 
     # --- scores ---
 
@@ -157,46 +144,33 @@ class PartScores:
         return self._without_scores.gate
 
     @property
-    def _without_scores(self) -> Columns:
+    def _without_scores(self) -> _Durations:
         """No `cached_property`: in Python 3.11, all parts would wait for the one that is being read."""
         if self._durations is None:
             found = self.results.once("durations", self._read_durations)
             gates = self.gates or found.gates
-            self._durations = replace(found, gate=recoded(found.gate, found.gates, gates), gates=gates)
+            self._durations = _Durations(found.us, recoded(found.gate, found.gates, gates), gates)
         return self._durations
 
-    def _read_durations(self) -> Columns:
+    def _read_durations(self) -> _Durations:
         stored = self.shared(PartScores._durations_table)
         gates = stored["gate"].combine_chunks()
         codes, names = gates.indices.to_numpy(), gates.dictionary.to_pylist()[1:]
-        return Columns(stored["us"].to_numpy(), codes, np.empty(0, np.uint8), {}, names, {}, {})
+        return _Durations(stored["us"].to_numpy(), codes, names)
 
     def _durations_table(self) -> pa.Table:
         """Nearly every query needs these, and they are read much faster from the cache than from Parquet."""
-        found = self._gather([], ["duration_s", "gate"])
-        return pa.table({"us": found.us, "gate": pa.DictionaryArray.from_arrays(found.gate, ["", *found.gates])})
-
-    @property
-    def columns(self) -> Columns:
-        """The scores that are wanted, or were loaded."""
-        self.read_ahead(self._wanted)
-        return self._loaded
-
-    @cached_property
-    def _loaded(self) -> Columns:
-        stored = [each for each in self._wanted if not isinstance(each, Column)]
-        missing = missing_bits([self.column(columns_of(each)[0]) for each in stored], self.clips)
-        found = replace(self._without_scores, missing=missing, labels=self.labels)
-        return replace(found, values=self._values, provenance=self._provenance_of)
+        table = self.read(["duration_s", "gate"])
+        names, codes = sorted_codes(table["gate"])
+        gates = pa.DictionaryArray.from_arrays(codes, ["", *names])
+        return pa.table({"us": whole_us(table["duration_s"]), "gate": gates})
 
     def column(self, name: str) -> np.ndarray:
-        """A value column, `gate`, `missing` or `place`: (clips,)."""
+        """A value column, `gate` or `place`: (clips,)."""
         if name == "place":
             return np.arange(self.clips)
         if name == "gate":
             return self.gate_codes
-        if name == "missing":
-            return self.columns.missing
         if name not in self._values:
             self.read_ahead([*self._wanted, score_of(self.by_name, name)])
         return self._values[name]
@@ -207,7 +181,7 @@ class PartScores:
         return WITHOUT_COLUMN | {each.name: each for each in (*filterable(self.clip_schema), *self._wanted)}
 
     def score(self, name: str) -> Score:
-        """The score or column called `name`, with its values in `columns`."""
+        """The score or column called `name`, whose values are read now."""
         if name not in WITHOUT_COLUMN:
             self.read_ahead([self.by_name[name]])
         return self.by_name[name]
@@ -239,7 +213,7 @@ class PartScores:
         for score, read in zip(new, found, strict=True):
             self._add(score, read)
 
-    def _add(self, score: Score, read: _Read) -> None:
+    def _add(self, score: Score, read: ScoreValues) -> None:
         self._values.update(read.values)
         if score.kind == "label" and isinstance(score, Column):
             self.labels[score.name] = read.labels
@@ -249,77 +223,59 @@ class PartScores:
             self._values[score.name] = recoded(codes, read.labels, shared)
         self._provenance_of[score.name] = read.provenance
 
-    def _read(self, scores: Sequence[Score], *, models: bool = False) -> list[_Read]:
+    def _read(self, scores: Sequence[Score], *, models: bool = False) -> list[ScoreValues]:
         found = {each.name: self._read_column(each) for each in scores if isinstance(each, Column)}
         if measured := [each for each in scores if each.name not in found]:
-            endings = ("", "_error", "_model") if models else ("", "_error")
-            gathered = self._gather(measured, [each.column + ending for each in measured for ending in endings])
-            for each in measured:
-                values = {column: gathered.values[column] for column in columns_of(each)}
-                found[each.name] = _Read(values, gathered.provenance[each.name], gathered.labels.get(each.name, []))
+            gathered = gather(measured, self._columns_of_scores(measured, models))
+            found |= zip([each.name for each in measured], gathered, strict=True)
         return [found[each.name] for each in scores]
 
-    def _gather(self, scores: Sequence[Score], columns: Sequence[str]) -> Columns:
-        stored = set(self.clip_schema.names)
+    def _columns_of_scores(self, scores: Sequence[Score], models: bool) -> pa.Table:
+        endings, stored = ("", "_error", "_model") if models else ("", "_error"), set(self.clip_schema.names)
+        columns = [score.column + ending for score in scores for ending in endings]
         names = [name for name in columns if name in stored] or ["gate"]  # without a column, a table has no rows
         encoded = [*repetitive(names), *(score.column for score in scores if score.kind == "label")]
-        return gather(scores, self.starts, lambda number: self.pieces[number].read(names, encoded))
+        return self.file.read(names, encoded)
 
-    def _read_column(self, column: Column) -> _Read:
+    def _read_column(self, column: Column) -> ScoreValues:
         values, labels = self._codes(column) if column.kind == "label" else (self._numbers(column), [])
-        return _Read({column.name: values}, Provenance(int(np.count_nonzero(~is_absent(values)))), labels)
+        return ScoreValues({column.name: values}, Provenance(int(np.count_nonzero(~is_absent(values)))), labels)
 
     def _numbers(self, column: Column) -> np.ndarray:
-        values = np.empty(self.clips, precision(column))
-        for rows, table in self.stream(column.reads):
-            values[rows] = column.numbers(table)
-        return values
+        return np.array(column.numbers(self.read(column.reads)), precision(column))
 
     def _codes(self, column: Column) -> tuple[np.ndarray, list[str]]:
         """A text column as codes of its most frequent values and OTHER: millions of captions are not held in memory."""
         labels = self.frequent_labels(column.name)
-        codes = np.empty(self.clips, np.uint8)
-        for rows, table in self.stream(column.reads):
-            texts = table[column.name].cast(pa.string())
-            found = pc.index_in(texts, pa.array(labels, pa.string())).fill_null(len(labels))
-            codes[rows] = np.where(texts.is_valid(), np.asarray(found) + 1, 0)
+        texts = self.read(column.reads)[column.name].cast(pa.string())
+        found = pc.index_in(texts, pa.array(labels, pa.string())).fill_null(len(labels))
+        codes = np.where(texts.is_valid(), np.asarray(found) + 1, 0).astype(np.uint8)
         return codes, labels + [OTHER] * bool((codes > len(labels)).any())
 
     # --- stored columns ---
 
+    def read(self, names: Sequence[str]) -> pa.Table:
+        """These columns of all clips. Those with few different texts may be dictionaries."""
+        return self.file.read(names, repetitive(names))
+
+    def stream(self, names: Sequence[str]) -> list[tuple[slice, pa.Table]]:
+        return [(slice(0, self.clips), self.read(names))]
+
     def stored(self, names: Sequence[str]) -> pa.Table:
-        """These columns of all clips. For large ones, use `stream`."""
+        """These columns of all clips, in the types of the schema."""
         return self.every(Spaced(1), names)
 
     def every(self, sample: Spaced, names: Sequence[str]) -> pa.Table:
         """These columns of some clips."""
-        types, pieces, stride = pa.schema(map(self.clip_schema.field, names)), [], sample.stride
-        for rows, table in self.stream(names):
-            first = sample.of_part(rows).first
-            pieces.append((table if stride == 1 else table.take(np.arange(first, len(table), stride))).cast(types))
-        return pa.concat_tables(pieces)
+        table = self.read(names)
+        if sample.stride > 1:
+            table = table.take(np.arange(sample.first, len(table), sample.stride))
+        return table.cast(pa.schema(map(self.clip_schema.field, names)))
 
     def take(self, rows: np.ndarray, names: Sequence[str]) -> pa.Table:
-        """Return these columns of these ascending rows. Where a piece can, it skips the other rows."""
+        """Return these columns of these ascending rows. Where the file can, it skips the other rows."""
         types = pa.schema(map(self.clip_schema.field, dict.fromkeys(names)))
-        tables = [types.empty_table()]
-        for number, its_rows in by_piece(rows, self.starts):
-            piece = self.pieces[number]
-            if hasattr(piece, "take"):
-                tables.append(piece.take(its_rows, types.names).cast(types))
-            else:
-                tables.append(piece.read(types.names, ()).take(its_rows).cast(types))
-        return pa.concat_tables(tables)
-
-    def stream(self, names: Sequence[str]) -> Iterator[tuple[slice, pa.Table]]:
-        """These columns of all clips, piece by piece in order, with the rows that a piece holds."""
-        for number, start in enumerate(self.starts[:-1]):
-            piece = self.part(number, names)
-            yield slice(int(start), int(start) + piece.num_rows), piece
-
-    def part(self, number: int, names: Sequence[str]) -> pa.Table:
-        """These columns of the piece that begins at `starts[number]`."""
-        return self.pieces[number].read(names, repetitive(names))
+        return self.file.take(rows, types.names).cast(types) if len(rows) else types.empty_table()
 
     def among(self, clip_ids: Sequence[str] | pa.Array) -> np.ndarray:
         """Which clips have one of these ids: bool (clips,)."""
@@ -342,3 +298,27 @@ class PartScores:
         call = (function.__module__, function.__name__, arguments)
         result: _T = self.results.reused(call, partial(function, self, *arguments), is_lasting=True)
         return result
+
+
+def reusable(function: _Function) -> _Function:
+    """Marks a function of a part whose result may be stored, and given again for the same file and arguments.
+
+    The result is an Arrow table, or JSON data and arrays, in which a tuple may come back as a list. It must not depend
+    on `part.start`.
+    """
+
+    @wraps(function)
+    def reused(part: PartScores, *arguments: Any) -> Any:
+        return part.reused(function, *arguments)
+
+    return reused  # type: ignore[return-value]
+
+
+def lasting(function: _Function) -> _Function:
+    """Marks a `reusable` function whose result depends on no threshold, gate or label: see `PartScores.shared`."""
+
+    @wraps(function)
+    def shared(part: PartScores, *arguments: Any) -> Any:
+        return part.shared(function, *arguments)
+
+    return shared  # type: ignore[return-value]

@@ -23,7 +23,7 @@ _PIECES = 16  # counts of so many parts are added up at once
 
 
 class _Parts(Protocol):
-    """What is needed here of `Scores`, which builds on this module."""
+    """What is needed here of `Snapshot`, which builds on this module."""
 
     results: Results
 

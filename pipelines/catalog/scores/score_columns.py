@@ -4,11 +4,11 @@ A value is NaN (0 for a label's code) unless it is a finite number: an error, a 
 list with a hole is "could not be scored", never a value. So a comparison with a bound is false for it by itself.
 """
 
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -18,10 +18,12 @@ from curation.dataset import schema
 from curation.dataset.column_reader import ColumnReader, naming_damage
 from curation.dataset.extra_columns import merged_schema
 from curation.errors import NO_AUDIO
-from curation.machine import cpu_count
+from curation.rules.rules import Frames
+from pipelines.catalog.tables.tasks import THREADS
 
+_LOW = {"any": "low", "all": "high", "mean": "mean"}
+_HIGH = {"any": "high", "all": "low", "mean": "mean"}
 ROWS = 1 << 16  # of a block: its columns stay in a core's cache while several questions are asked about them
-THREADS = min(4, cpu_count())
 
 
 @dataclass
@@ -45,35 +47,17 @@ class Provenance:
             self.examples[reason] = min(text, self.examples.get(reason, text))
 
 
-@dataclass
-class Columns:
-    """All clips, in the order of the files.
+class ScoreValues(NamedTuple):
+    """One score of some clips: floats (n,) for each of `columns_of`, or unsigned codes of its `labels`, from 1 on."""
 
-    us: float64 (n,), duration in whole microseconds (sums below 2**53 are exact); gate: uint8 (n,), 0 or the number of
-    the gate in `gates`; missing: bit i is set where the i-th known score (of the first 64) has no value; values: floats
-    (n,) per numeric column, unsigned (n,) codes per label.
-    """
-
-    us: np.ndarray
-    gate: np.ndarray
-    missing: np.ndarray
     values: dict[str, np.ndarray]
-    gates: list[str]
-    labels: dict[str, list[str]]
-    provenance: dict[str, Provenance]
-
-    def __len__(self) -> int:
-        return len(self.us)
+    provenance: Provenance
+    labels: list[str]
 
 
 def columns_of(score: schema.Score) -> list[str]:
     """The names of a score's columns: one, or three for a value per frame."""
     return [f"{score.name}|{what}" for what in ("low", "high", "mean")] if score.kind == "per_frame" else [score.name]
-
-
-def needed(known: Sequence[schema.Score]) -> list[str]:
-    """Columns of `schema.CLIPS` that are read."""
-    return ["duration_s", "gate", *(f"{s.column}{end}" for s in known for end in ("", "_error", "_model"))]
 
 
 def read_table(path: str, columns: Sequence[str], whole: pa.Schema = schema.CLIPS) -> pa.Table:
@@ -88,19 +72,8 @@ def repetitive(columns: Iterable[str]) -> list[str]:
     return [name for name in columns if name.endswith(("_error", "_model", "gate"))]
 
 
-def _padded(table: pa.Table, names: Sequence[str], whole: pa.Schema) -> pa.Table:
-    """Columns of a table, those that it lacks as null."""
-    for name in set(names).difference(table.column_names):
-        table = table.append_column(name, pa.nulls(table.num_rows, whole.field(name).type))
-    return table.select(list(names))
-
-
-def _schema_of(known: Sequence[schema.Score]) -> pa.Schema:
-    return merged_schema(pa.schema(score.fields()) for score in known)
-
-
 def is_absent(values: np.ndarray) -> np.ndarray:
-    """Where a column of `Columns.values` has no value."""
+    """Where a column of `ScoreValues.values` has no value."""
     return np.asarray(values == 0 if values.dtype.kind == "u" else np.isnan(values))
 
 
@@ -112,86 +85,33 @@ def nullable(values: np.ndarray) -> pa.Array:
 
 
 def whole_us(seconds: pa.ChunkedArray) -> np.ndarray:
-    """Return durations as `Columns.us` has them."""
+    """Return durations in whole microseconds, as float64: sums below 2**53 are exact."""
     return np.asarray(np.floor(np.nan_to_num(_floats(seconds, np.float64)) * 1e6 + 0.5))
 
 
-def missing_bits(columns: Sequence[np.ndarray], rows: int) -> np.ndarray:
-    """Return `Columns.missing`, given a value column of each score."""
-    missing = np.zeros(rows, np.min_scalar_type((1 << min(len(columns), 64)) - 1))
-    for bit, values in enumerate(columns[:64]):
-        missing |= is_absent(values).astype(missing.dtype) << missing.dtype.type(bit)
-    return missing
+def gather(known: Sequence[schema.Score], table: pa.Table) -> list[ScoreValues]:
+    """Return these scores of a table's clips. A column that the table lacks counts as null."""
+    nulls = pa.chunked_array([pa.nulls(len(table))])
+    columns = defaultdict(lambda: nulls, zip(table.column_names, table.columns, strict=True))
+    return [_score_values(score, columns) for score in known]
 
 
-def gather(known: Sequence[schema.Score], edges: np.ndarray, read: Callable[[int], pa.Table]) -> Columns:
-    """The score columns of the tables that `read` gives by number. `edges`: their first rows, and the number of all."""
-    *starts, rows = edges.tolist()
-    whole = _schema_of(known)
-    names = {score.name: columns_of(score) for score in known}
-    found = Columns(
-        us=np.zeros(rows),
-        gate=np.zeros(rows, np.uint8),
-        missing=np.zeros(rows, np.min_scalar_type((1 << min(len(known), 64)) - 1)),
-        values={
-            name: np.zeros(rows, np.uint32) if score.kind == "label" else np.empty(rows, np.float32)
-            for score in known
-            for name in names[score.name]
-        },
-        gates=[],
-        labels={score.name: [] for score in known if score.kind == "label"},
-        provenance={score.name: Provenance() for score in known},
-    )
-
-    def take(number: int) -> tuple[int, int, list[str], dict[str, list[str]], dict[str, Provenance]]:
-        table, start = _padded(read(number), needed(known), whole), starts[number]
-        part = slice(start, start + table.num_rows)
-        if table["duration_s"].null_count < table.num_rows:
-            found.us[part] = whole_us(table["duration_s"])
-        gates, found.gate[part] = _codes(table["gate"])
-        labels: dict[str, list[str]] = {}
-        told = {}
-        for bit, score in enumerate(known):
-            column, error = table[score.column], table[f"{score.column}_error"]
-            if score.kind == "label":
-                labels[score.name], codes = _codes(column)
-                made = {score.name: codes}
-                good = codes > 0
-            else:
-                made = _numbers(score, column)
-                good = np.isfinite(next(iter(made.values())))
-                for values in made.values():
-                    good &= np.isfinite(values)
-            wrong = _valid(error)
-            good &= ~wrong
-            for name, values in made.items():
-                values[~good] = 0 if score.kind == "label" else np.nan
-                found.values[name][part] = values
-            if bit < 64:
-                found.missing[part] |= (~good).astype(found.missing.dtype) << found.missing.dtype.type(bit)
-            wrong |= _valid(column) & ~good
-            told[score.name] = _provenance(int(good.sum()), int(wrong.sum()), table[f"{score.column}_model"], error)
-        return start, table.num_rows, gates, labels, told
-
-    if len(starts) == 1:  # as in a task, which has its thread already
-        parts = [take(0)]
+def _score_values(score: schema.Score, columns: Mapping[str, pa.ChunkedArray]) -> ScoreValues:
+    column, error = columns[score.column], columns[f"{score.column}_error"]
+    labels: list[str] = []
+    if score.kind == "label":
+        labels, codes = sorted_codes(column)
+        made, good = {score.name: codes}, codes > 0
     else:
-        with ThreadPoolExecutor(THREADS) as pool:
-            parts = list(pool.map(take, range(len(starts))))
-        pa.default_memory_pool().release_unused()  # what the files were decoded into
-    found.gates = sorted({name for part in parts for name in part[2]})
-    for label in found.labels:
-        found.labels[label] = sorted({name for part in parts for name in part[3][label]})
-    for start, n, gates, labels, told in parts:
-        part = slice(start, start + n)
-        found.gate[part] = recoded(found.gate[part], gates, found.gates)
-        for name, there in labels.items():
-            found.values[name][part] = recoded(found.values[name][part], there, found.labels[name])
-        for name, some in told.items():
-            found.provenance[name].add(some)
-    for name, there in found.labels.items():
-        found.values[name] = found.values[name].astype(np.min_scalar_type(len(there)))
-    return found
+        made = _numbers(score, column)
+        good = np.logical_and.reduce([np.isfinite(values) for values in made.values()])
+    wrong = _valid(error)
+    good &= ~wrong
+    for values in made.values():
+        values[~good] = 0 if score.kind == "label" else np.nan
+    wrong |= _valid(column) & ~good
+    provenance = _provenance(int(good.sum()), int(wrong.sum()), columns[f"{score.column}_model"], error)
+    return ScoreValues(made, provenance, labels)
 
 
 def _provenance(scored: int, failed: int, model: pa.ChunkedArray, error: pa.ChunkedArray) -> Provenance:
@@ -227,15 +147,16 @@ def _floats(column: pa.ChunkedArray, kind: Any) -> np.ndarray:
     return np.array(array.to_numpy(zero_copy_only=False), kind)
 
 
-def _codes(column: pa.ChunkedArray) -> tuple[list[str], np.ndarray]:
-    """The different texts of a column, and for each row the 1-based place of its text among them, 0 for null."""
+def sorted_codes(column: pa.ChunkedArray) -> tuple[list[str], np.ndarray]:
+    """The different texts of a column in order, and for each row the 1-based place of its text, or 0 for null."""
     if column.null_count == len(column):
         return [], np.zeros(len(column), np.uint8)
     encoded = column.combine_chunks()
     if not pa.types.is_dictionary(encoded.type):
         encoded = encoded.dictionary_encode()
     names = encoded.dictionary.to_pylist()
-    return names, (pc.fill_null(encoded.indices, -1).to_numpy(zero_copy_only=False) + 1).astype(np.uint32)
+    codes = pc.fill_null(encoded.indices, -1).to_numpy(zero_copy_only=False) + 1
+    return sorted(names), recoded(codes, names, sorted(names)).astype(np.min_scalar_type(len(names)))
 
 
 def recoded(codes: np.ndarray, old: list[str], new: list[str]) -> np.ndarray:
@@ -295,3 +216,24 @@ def scattered(places: np.ndarray, most: int) -> list[int]:
     keys = places * np.uint64(0x9E3779B97F4A7C15)  # the golden ratio's multiples lie evenly between 0 and 2**64
     nearest = np.argpartition(keys, most)[:most] if len(keys) > most else np.arange(len(keys))
     return [int(place) for place in places[nearest[np.argsort(keys[nearest])]]]
+
+
+def value_counts(texts: pa.Array | pa.ChunkedArray) -> dict[str, int]:
+    """How often each text occurs, without the nulls."""
+    counted = pc.value_counts(texts.drop_null())
+    return dict(zip(counted.field("values").to_pylist(), counted.field("counts").to_pylist(), strict=True))
+
+
+def most_first(counts: Counter[str]) -> dict[str, int]:
+    """Ties are in alphabetical order."""
+    return dict(sorted(counts.items(), key=lambda item: (-item[1], item[0])))
+
+
+def low_column(score: schema.Score, frames: Frames) -> str:
+    """The value column that a lower bound is compared with."""
+    return f"{score.name}|{_LOW[frames]}" if score.kind == "per_frame" else score.name
+
+
+def high_column(score: schema.Score, frames: Frames) -> str:
+    """The value column that an upper bound is compared with."""
+    return f"{score.name}|{_HIGH[frames]}" if score.kind == "per_frame" else score.name

@@ -5,9 +5,10 @@ from typing import Any
 
 import numpy as np
 
-from pipelines.catalog.scores.by_part import Scores, as_set, lasting
+from pipelines.catalog.scores.by_part import as_set
 from pipelines.catalog.scores.clip_set import ClipSet
-from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.part_scores import PartScores, lasting
+from pipelines.catalog.scores.snapshot import Snapshot
 
 
 @lasting
@@ -37,7 +38,7 @@ def recorded_yield_s(decision: Mapping[str, Any]) -> float:
     return max(0.0, float(decision["seconds"]["kept"] - decision.get("trimmed_s", 0.0)))
 
 
-def delivered_s(scores: Scores, places: ClipSet | np.ndarray, crop_limit: float | None) -> float:
+def delivered_s(scores: Snapshot, places: ClipSet | np.ndarray, crop_limit: float | None) -> float:
     """Return the duration of these clips, as delivered. `crop_limit` is None without `crop: auto`."""
     clips = as_set(scores, places)
     return sum(scores.map(_delivered_us, clips, crop_limit is not None, step="adding durations", only=clips)) / 1e6

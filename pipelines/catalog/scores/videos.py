@@ -8,9 +8,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.video_identity import VIDEO_COLUMNS, draws_of, video_ids
-from pipelines.catalog.scores.by_part import Scores, select_clips
+from pipelines.catalog.scores.by_part import select_clips
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import delivered_us
 
 PER_VIDEO = (
@@ -21,7 +22,7 @@ PER_VIDEO = (
 
 
 @contextmanager
-def counted_runs(scores: Scores, chosen: ClipSet, *, draws: bool = False, is_trimmed: bool = False) -> Iterator[None]:
+def counted_runs(scores: Snapshot, chosen: ClipSet, *, draws: bool = False, is_trimmed: bool = False) -> Iterator[None]:
     """The relation `runs`, with a row for each run of clips of one source: `source_id`, `video`, `start` (a place),
     `clips`, `us`, the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, the video's `draw`.
     With `is_trimmed`, `chosen_us` is what `crop: auto` delivers."""
@@ -60,7 +61,7 @@ def _runs(part: PartScores) -> pa.Table:
     return pa.table({"source_id": runs.values, "video": videos, "end": runs.run_ends})
 
 
-def clips_of_sources(scores: Scores, source_ids: Sequence[str]) -> ClipSet:
+def clips_of_sources(scores: Snapshot, source_ids: Sequence[str]) -> ClipSet:
     """Return the clips that have one of these values of `source_id`."""
     return select_clips(scores, _is_of_sources, pa.array(source_ids, pa.string()), step="finding videos")
 
@@ -84,3 +85,9 @@ def run_videos(part: PartScores) -> pa.Array:
 def run_draws(part: PartScores) -> np.ndarray:
     """`draws_of` each run."""
     return np.asarray(part.once("draws", lambda: draws_of(run_videos(part))))
+
+
+def videos_without_clips(scores: Snapshot) -> int:
+    """How many videos failed, are duplicates, or have no usable shot."""
+    sql = "SELECT count(*) FROM sources WHERE coalesce(clips, 0) = 0"
+    return int(scores.lasting(sql, lambda: scores.con.execute(sql).fetchall()[0][0]))

@@ -20,11 +20,12 @@ from curation.dataset import schema
 from curation.dataset.column_reader import naming_damage
 from curation.dataset.footers import checked_chunks
 from curation.scorers.captions.kinds import CAPTIONS
-from pipelines.catalog.scores.by_part import Scores, lasting, most_first, reusable, stored_rows, value_counts
 from pipelines.catalog.scores.clip_set import ClipSet
-from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.score_table import quote
+from pipelines.catalog.scores.part_scores import PartScores, lasting, reusable
+from pipelines.catalog.scores.score_columns import most_first, value_counts
+from pipelines.catalog.scores.snapshot import Snapshot, stored_rows
 from pipelines.catalog.statistics.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
+from pipelines.catalog.tables.sql import quote
 
 READ = 30_000
 _ANY = "any"  # beside the names of the columns
@@ -103,7 +104,7 @@ def captions(
     return found
 
 
-def caption_statistics(scores: Scores) -> dict[str, Any]:
+def caption_statistics(scores: Snapshot) -> dict[str, Any]:
     """`captions` of every kind, part by part."""
     columns, found = caption_columns(), {}
     parts = list(scores.map(_captioned, step="counting captions"))
@@ -117,7 +118,7 @@ def caption_statistics(scores: Scores) -> dict[str, Any]:
     return found
 
 
-def uncaptioned_clips(scores: Scores) -> ClipSet:
+def uncaptioned_clips(scores: Snapshot) -> ClipSet:
     """Return the clips without a stored caption of any kind."""
 
     def find() -> ClipSet:
@@ -150,7 +151,7 @@ def _first(clips: ClipSet) -> ClipSet:
     return ClipSet(clips.clips, bits)
 
 
-def caption_origins(scores: Scores) -> dict[str, Any]:
+def caption_origins(scores: Snapshot) -> dict[str, Any]:
     """Per column of captions that a model was asked for: `models` {model: clips}, `errors`, and `fallbacks` {reason:
     clips}, merged captions in whose place one of the two stands; most first."""
     counts = {name: Counter[str]() for name in _origin_columns(caption_columns())}
@@ -167,7 +168,7 @@ def _origin_counts(part: PartScores) -> dict[str, dict[str, int]]:
     return {name: value_counts(without_answers(table[name])) for name in names}
 
 
-def caption_flaws(scores: Scores) -> list[dict[str, Any]]:
+def caption_flaws(scores: Snapshot) -> list[dict[str, Any]]:
     """Count the flawed captions by column, flaw and outcome."""
     return flaw_rows(scores.map(_flaw_counts, step="counting flawed captions"))
 

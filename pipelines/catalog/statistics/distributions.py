@@ -11,15 +11,16 @@ import pyarrow as pa
 
 from curation.dataset import schema
 from curation.rules.columns import BUILT_IN, WITHOUT_COLUMN
-from pipelines.catalog.scores.by_part import Scores, reusable
 from pipelines.catalog.scores.clip_set import ClipSet, Spaced
-from pipelines.catalog.scores.part_scores import PartScores, digest_of, score_of
+from pipelines.catalog.scores.part_scores import PartScores, digest_of, reusable, score_of
 from pipelines.catalog.scores.ranks import CountedRanks
-from pipelines.catalog.scores.score_columns import over_blocks
-from pipelines.catalog.scores.score_table import QUANTILES, TOP, high_column, low_column
+from pipelines.catalog.scores.score_columns import high_column, low_column, over_blocks
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.decide import judge
 from pipelines.catalog.verdicts.reasons import Bound, judged_score, read_for
 
+QUANTILES = (0.0, 0.01, 0.05, 0.1, 0.125, 0.25, 0.5, 0.75, 0.875, 0.9, 0.95, 0.99, 1.0)
+TOP = 0.995  # the quantile at which a histogram's axis ends
 BINS = 48
 FEW, FAR = 200, 10  # see `histogram`
 ROUNDED_FROM = 500_000  # clips, well below a large dataset; see `histogram`
@@ -32,7 +33,7 @@ def _bound(bounds: Sequence[Bound], name: str) -> Bound | None:
     return next((bound for bound in bounds if bound.rule.score == name), None)
 
 
-def described_scores(scores: Scores, bounds: Sequence[Bound], more: Sequence[str] = ()) -> list[schema.Score]:
+def described_scores(scores: Snapshot, bounds: Sequence[Bound], more: Sequence[str] = ()) -> list[schema.Score]:
     """What statistics and pages describe: every score, and the plain columns that have a rule or are in `more`."""
     names = dict.fromkeys([*(score.name for score in scores.known), *(bound.rule.score for bound in bounds), *more])
     read_for(scores, list(names), any(bound.crop for bound in bounds))
@@ -49,7 +50,7 @@ def shown_column(score: schema.Score, bound: Bound | None) -> str:
 
 
 def score_summaries(
-    scores: Scores,
+    scores: Snapshot,
     described: Sequence[schema.Score],
     bounds: Sequence[Bound],
     kept: ClipSet,
@@ -84,13 +85,13 @@ def score_summaries(
     return found
 
 
-def slider_summaries(scores: Scores, bounds: Sequence[Bound], more: Sequence[str] = ()) -> dict[str, dict[str, Any]]:
+def slider_summaries(scores: Snapshot, bounds: Sequence[Bound], more: Sequence[str] = ()) -> dict[str, dict[str, Any]]:
     """Return the `score_summaries` of all `described_scores`, on axes that stay while a threshold is dragged."""
     described, kept = described_scores(scores, bounds, more), judge(scores, bounds).kept
     return score_summaries(scores, described, bounds, kept, fixed_axis=True, past_outliers=True)
 
 
-def _provenance(scores: Scores, score: schema.Score) -> dict[str, Any]:
+def _provenance(scores: Snapshot, score: schema.Score) -> dict[str, Any]:
     measured = scores.measured[score.name]
     told = scores.provenance(score)
     return {
@@ -145,7 +146,7 @@ class _Counts(NamedTuple):
     beyond: int
 
 
-def _counts(scores: Scores, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
+def _counts(scores: Snapshot, kept: ClipSet, axes: list[_Axis]) -> list[_Counts]:
     totals: list[list[Any]] = [[0] * len(_Counts._fields) for _ in axes]
     columns = [axis.column for axis in axes]
     for counted in scores.map(_count_part, kept, axes, step="counting histograms", columns=columns):
@@ -192,7 +193,7 @@ def _labels(names: Sequence[str], counts: _Counts) -> dict[str, Any]:
     }
 
 
-def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
+def _axis(scores: Snapshot, column: str, bound: Bound | None) -> _Axis:
     """Return BINS equal bins from the smallest value to the 99.5th percentile, stretched to contain the bounds.
 
     The last bin also holds whatever lies above it: `beyond` says how many clips those are. Of fewer than FEW clips one
@@ -222,7 +223,7 @@ def _axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
     return _Axis(column, BINS + 1, (low, high))
 
 
-def _fixed_axis(scores: Scores, column: str, bound: Bound | None) -> _Axis:
+def _fixed_axis(scores: Snapshot, column: str, bound: Bound | None) -> _Axis:
     axis, values = _axis(scores, column, None), scores.ranked(column)
     if bound is None or axis.span is None:
         return axis
@@ -246,7 +247,7 @@ def _histogram(axis: _Axis, counts: _Counts) -> dict[str, Any]:
     }
 
 
-def correlations(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
+def correlations(scores: Snapshot, bounds: Sequence[Bound]) -> dict[str, Any]:
     """Pearson correlation of every two numeric scores, over the clips that have both; null where it is undefined.
 
     Of more than CORRELATED clips, `read` evenly spaced ones are looked at: the error is below 0.005.
@@ -264,7 +265,7 @@ def _sampled(part: PartScores, sample: Spaced, columns: list[str]) -> pa.Table:
     return pa.table({column: part.column(column)[sample.first :: sample.stride] for column in columns})
 
 
-def _correlations(scores: Scores, columns: dict[str, str]) -> dict[str, Any]:
+def _correlations(scores: Snapshot, columns: dict[str, str]) -> dict[str, Any]:
     sample, names = Spaced.up_to(CORRELATED, scores.clips), list(columns.values())
     table = pa.concat_tables(scores.map(_sampled, sample, names, step="sampling scores", columns=names))
     values = np.stack([table[name].to_numpy() for name in names] or [np.empty(0)])

@@ -20,13 +20,15 @@ import pyarrow as pa
 
 from curation.dataset import schema
 from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
-from pipelines.catalog.scores.by_part import Scores, clips_where, most_first, reusable, stored_rows, tallies
+from pipelines.catalog.scores.by_part import clips_where, tallies
 from pipelines.catalog.scores.clip_set import ClipSet, Spaced
-from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.score_table import COSTS, LOSSES
+from pipelines.catalog.scores.part_scores import PartScores, reusable
+from pipelines.catalog.scores.score_columns import most_first
+from pipelines.catalog.scores.snapshot import Snapshot, stored_rows
 from pipelines.catalog.scores.videos import PER_VIDEO, clips_of_sources, counted_runs
 from pipelines.catalog.statistics.caption_words import caption_flaws, caption_origins, caption_statistics
 from pipelines.catalog.statistics.distributions import correlations, described_scores, score_summaries
+from pipelines.catalog.tables.sql import COSTS, LOSSES
 from pipelines.catalog.verdicts.decide import Outcome, judge, trims_of
 from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND, Bound, crop_limit
 
@@ -34,7 +36,7 @@ FORMATS = {"duration_s": "duration", "short_side": "resolution", "rate_fps": "fr
 """The plain columns that always get a histogram, with their titles."""
 
 
-def statistics(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
+def statistics(scores: Snapshot, bounds: Sequence[Bound]) -> dict[str, Any]:
     """Every statistic of one decision. `open_sources` must have been called on the table's connection."""
     judged = judge(scores, bounds)
     result = judged.outcome
@@ -62,7 +64,7 @@ def statistics(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
     }
 
 
-def _source_types(scores: Scores) -> dict[str, int]:
+def _source_types(scores: Snapshot) -> dict[str, int]:
     """Count the clips, kept or not, by what their video's C2PA manifest declares."""
     (counts,) = tallies(scores, [SOURCE_TYPE]).values()
     del counts[NO_MANIFEST]
@@ -92,7 +94,7 @@ def sources_summary(con: duckdb.DuckDBPyConnection) -> dict[str, Any]:
     return {"total": sum(status.values()), "status": status, "errors": errors}
 
 
-def intake_of(scores: Scores) -> list[dict[str, Any]]:
+def intake_of(scores: Snapshot) -> list[dict[str, Any]]:
     """Return the funnel's steps before any score: the seconds that came in, and what cutting lost of them.
 
     Of a video that failed after its length was known, all seconds came in and were lost.
@@ -126,7 +128,7 @@ def _trimmed_s(con: duckdb.DuckDBPyConnection, clips: str) -> float:
     return round(float(seconds or 0), 6)
 
 
-def _trimmed_in_parts(scores: Scores) -> float:
+def _trimmed_in_parts(scores: Snapshot) -> float:
     if not (corrected := corrected_clips(scores)):
         return 0.0
     ids = scores.take_rows(corrected.places(), ["source_id"])["source_id"].unique().to_pylist()
@@ -136,7 +138,7 @@ def _trimmed_in_parts(scores: Scores) -> float:
     return _trimmed_s(scores.con, "of_corrected_videos")
 
 
-def corrected_clips(scores: Scores) -> ClipSet:
+def corrected_clips(scores: Snapshot) -> ClipSet:
     """Return the clips that a person has corrected."""
     found: ClipSet = scores.once(
         "corrected", lambda: clips_where(scores, _is_corrected, step="finding corrected clips")
@@ -228,7 +230,7 @@ def joint(result: Outcome) -> dict[str, Any]:
     }
 
 
-def _clips_per_source(scores: Scores, kept: ClipSet) -> dict[str, Any]:
+def _clips_per_source(scores: Snapshot, kept: ClipSet) -> dict[str, Any]:
     with counted_runs(scores, kept):
         rows = _rows(scores.con, f"SELECT n, m, count(*) FROM {PER_VIDEO} GROUP BY 1, 2")
     sql = "SELECT count(*) FROM sources WHERE status = 'ok' AND coalesce(clips, 0) = 0"
@@ -267,7 +269,7 @@ PER_SOURCE: pa.Schema = pa.schema(
 )
 
 
-def per_source(scores: Scores, bounds: Sequence[Bound], *, batch_rows: int = 65536) -> Iterator[pa.RecordBatch]:
+def per_source(scores: Snapshot, bounds: Sequence[Bound], *, batch_rows: int = 65536) -> Iterator[pa.RecordBatch]:
     """The funnel of each source (schema PER_SOURCE), in order of uri. A duplicate has no clips of its own."""
     with counted_runs(scores, judge(scores, bounds).kept, is_trimmed=crop_limit(bounds) is not None):
         reader = scores.con.sql(
@@ -321,7 +323,7 @@ READ = 200_000  # clips that are looked at; evenly spaced ones where there are m
 CROPS = 12  # rectangles told one by one
 
 
-def other_columns(scores: Scores) -> dict[str, Any]:
+def other_columns(scores: Snapshot) -> dict[str, Any]:
     """Distributions of columns that are no scores. The first two are of `read` evenly spaced clips at most.
 
     Returns:
@@ -363,7 +365,7 @@ def _crops(con: duckdb.DuckDBPyConnection, some: str) -> dict[str, Any]:
     return {"crops": barred[:CROPS], "cropped": cropped, "measured": sum(row[4] for row in rows)}
 
 
-def _embedding(scores: Scores) -> dict[str, Any]:
+def _embedding(scores: Snapshot) -> dict[str, Any]:
     models, errors = map(most_first, tallies(scores, ["embedding_model", "embedding_error"]).values())
     listed = [{"reason": reason, "clips": clips} for reason, clips in errors.items()]
     return {"embedding": {"models": models, "errors": listed}}

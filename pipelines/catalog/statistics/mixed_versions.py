@@ -5,10 +5,10 @@ from collections.abc import Collection, Iterable, Iterator
 
 from curation.advice import Advised
 from curation.weights.retired import EARLIER_VERSIONS, Replaced, mixed_version
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 
 
-def mixed_version_warnings(scores: Scores, filtered: Collection[str], dataset: str) -> list[str]:
+def mixed_version_warnings(scores: Snapshot, filtered: Collection[str], dataset: str) -> list[str]:
     """Return a line for each mixed score among the named ones. Scores that were read already cost nothing."""
     warnings: list[str] = []
     for name, version, earlier, total in _mixed(scores, filtered):
@@ -18,7 +18,7 @@ def mixed_version_warnings(scores: Scores, filtered: Collection[str], dataset: s
     return warnings
 
 
-def unifying_command(scores: Scores, dataset: str) -> list[str]:
+def unifying_command(scores: Snapshot, dataset: str) -> list[str]:
     """Return the command that gives all clips the newer version of each mixed score."""
     return _command(dataset, [version for _, version, _, _ in _mixed(scores, scores.measured)])
 
@@ -30,7 +30,7 @@ def _command(dataset: str, versions: Iterable[Replaced]) -> list[str]:
     return command
 
 
-def _mixed(scores: Scores, names: Collection[str]) -> Iterator[tuple[str, Replaced, int, int]]:
+def _mixed(scores: Snapshot, names: Collection[str]) -> Iterator[tuple[str, Replaced, int, int]]:
     """Yield each mixed score's name and earlier version, how many clips lack the newest, and how many have any."""
     columns = {each.column for each in EARLIER_VERSIONS}
     for score in scores.known:

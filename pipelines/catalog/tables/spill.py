@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 from curation.dataset.schema import SOURCES
 from curation.machine import cpu_count
 from pipelines.catalog.dataset import Dataset, is_compacted, latest_sources
-from pipelines.catalog.scores.score_table import connect
+from pipelines.catalog.tables.sql import connect
 
 _MEMORY = "512MB"  # leaves room in 2 GiB for the tasks that run in the same process
 _CHUNK_ROWS = 8192  # so that no Arrow array has 2 GiB of text

@@ -24,13 +24,14 @@ from curation.rules.rules import RulesError
 from curation.rules.sampling_rules import BALANCE, Balance
 from curation.scorers.duplicates import clusters as _clusters
 from curation.scorers.duplicates.groups import clip_vectors
-from pipelines.catalog.scores.by_part import Scores, most_first, reusable, value_counts
 from pipelines.catalog.scores.clip_ids import clip_numbers
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.large_integers import rounding_errors
-from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.score_table import low_column, text
+from pipelines.catalog.scores.part_scores import PartScores, reusable
+from pipelines.catalog.scores.score_columns import low_column, most_first, value_counts
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.videos import run_videos, runs_of
+from pipelines.catalog.tables.sql import text
 
 QUALITY = ("aesthetic", "niqe", "sharpness")
 """What `best` is by default: the first of these that the dataset has."""
@@ -45,7 +46,7 @@ _BY_CLUSTER = f"""drawn JOIN (SELECT cluster, count(*) AS size FROM drawn GROUP 
     ORDER BY {_TURN}, {_BEST_FIRST}"""
 
 
-def resolved(scores: Scores, balance: Balance) -> dict[str, Any]:
+def resolved(scores: Snapshot, balance: Balance) -> dict[str, Any]:
     """What the rule leaves to the dataset. Raises RulesError for what the dataset lacks."""
     found: dict[str, Any] = {"best": _best(scores, balance.best) or "clip_id"}
     if balance.by and scores.ungated:
@@ -58,7 +59,7 @@ def resolved(scores: Scores, balance: Balance) -> dict[str, Any]:
     return found
 
 
-def _check_values(scores: Scores, by: str, balance: Balance) -> None:
+def _check_values(scores: Snapshot, by: str, balance: Balance) -> None:
     labelled = {each.name: each for each in scores.filterable if each.kind == "label"}
     if by not in labelled:
         named = ", ".join(name for name, each in labelled.items() if each.labels and not name.endswith("_error"))
@@ -87,7 +88,7 @@ def _count_values(part: PartScores, by: str) -> dict[str, int]:
     return value_counts(labels_of(part, by))
 
 
-def drawn_fractions(scores: Scores, balance: Balance, kept: ClipSet) -> dict[str, float]:
+def drawn_fractions(scores: Snapshot, balance: Balance, kept: ClipSet) -> dict[str, float]:
     """The fraction of the kept clips, or of their time, that each of the most frequent values of `by` has."""
     amounts = _summed(scores.map(_amounts, kept, balance.by, balance.is_timed, step="counting values"))
     total = sum(amounts.values())
@@ -101,7 +102,7 @@ def _amounts(part: PartScores, kept: ClipSet, by: str, is_timed: bool) -> dict[s
     return dict(zip(sums["label"].to_pylist(), sums["amount_sum"].to_pylist(), strict=True))
 
 
-def _best(scores: Scores, asked: str | None) -> str | None:
+def _best(scores: Snapshot, asked: str | None) -> str | None:
     """`NAME:high` or `NAME:low`."""
     for name, _, end in (each.partition(":") for each in ([asked] if asked else QUALITY)):
         known = any(each.name == name and each.kind != "label" for each in scores.filterable)
@@ -116,7 +117,7 @@ def _best(scores: Scores, asked: str | None) -> str | None:
     return None
 
 
-def _best_column(scores: Scores, balance: Balance) -> tuple[str | None, int]:
+def _best_column(scores: Snapshot, balance: Balance) -> tuple[str | None, int]:
     """The value column that says which clips are best, and the sign that makes those the lowest."""
     name, _, end = (_best(scores, balance.best) or "").partition(":")
     return low_column(scores.score(name), "mean") if name else None, -1 if end == "high" else 1
@@ -126,7 +127,7 @@ def _values(part: PartScores, column: str | None, sign: int) -> np.ndarray:
     return np.zeros(part.clips, np.float32) if column is None else sign * part.column(column) + 0.0
 
 
-def _embedded(scores: Scores) -> tuple[str, int]:
+def _embedded(scores: Snapshot) -> tuple[str, int]:
     """The model of most embeddings, and how many clips have one of it: those of two models cannot be compared."""
 
     def find() -> tuple[str, int]:
@@ -152,18 +153,18 @@ def _has_model(part: PartScores, model: str) -> np.ndarray:
 
 def _vectors(scores: PartScores, wanted: np.ndarray) -> Iterator[tuple[np.ndarray, np.ndarray]]:
     """Places and unit vectors of the wanted clips, a few thousand at a time."""
-    for rows, table in scores.stream(["embedding"]):
-        places = np.flatnonzero(wanted[rows] & np.asarray(table["embedding"].is_valid(), bool))
-        for some in (places[start : start + 8192] for start in range(0, len(places), 8192)):
-            values = pc.list_flatten(table["embedding"].take(some)).to_numpy()
-            yield some + rows.start, np.nan_to_num(clip_vectors(values.reshape(len(some), 3, -1)))
+    embeddings = scores.read(["embedding"])["embedding"]
+    places = np.flatnonzero(wanted & np.asarray(embeddings.is_valid(), bool))
+    for some in (places[start : start + 8192] for start in range(0, len(places), 8192)):
+        values = pc.list_flatten(embeddings.take(some)).to_numpy()
+        yield some, np.nan_to_num(clip_vectors(values.reshape(len(some), 3, -1)))
 
 
 Fitted = tuple[str, np.ndarray]
 """A model of embeddings, and the centroids of its clusters."""
 
 
-def _fitted(scores: Scores, balance: Balance) -> Fitted | None:
+def _fitted(scores: Snapshot, balance: Balance) -> Fitted | None:
     """The clusters are fitted to a sample of all clips, so no filter moves them."""
     count = resolved(scores, balance).get("clusters", 0)
 
@@ -200,7 +201,9 @@ def _clusters_in(part: PartScores, fitted: Fitted | None) -> np.ndarray:
     return np.asarray(part.once(("clusters", fitted and fitted[1].tobytes()), assign))
 
 
-def dropped(scores: Scores, balance: Balance, passing: ClipSet, manual: ClipSet, pruned: ClipSet) -> dict[str, ClipSet]:
+def dropped(
+    scores: Snapshot, balance: Balance, passing: ClipSet, manual: ClipSet, pruned: ClipSet
+) -> dict[str, ClipSet]:
     """By key of the rule, which of the passing clips it drops. `manual` ones stay.
 
     `pruned` ones are never drawn, but count in percentages and cluster sizes: pruning must not shrink its own decision.
@@ -214,7 +217,7 @@ def dropped(scores: Scores, balance: Balance, passing: ClipSet, manual: ClipSet,
 
 
 def _dropped(
-    scores: Scores, balance: Balance, passing: ClipSet, manual: ClipSet, pruned: ClipSet
+    scores: Snapshot, balance: Balance, passing: ClipSet, manual: ClipSet, pruned: ClipSet
 ) -> dict[str, ClipSet]:
     column, sign = _best_column(scores, balance)
     columns = [] if column is None else [column]
@@ -268,7 +271,7 @@ def _with_cluster(part: PartScores, fitted: Fitted | None, passing: ClipSet, *ot
     return pa.table(_drawn(part, passing, *others) | {"cluster": _clusters_in(part, fitted)[passing.where]})
 
 
-def _over_limit(scores: Scores, most: int) -> Iterator[np.ndarray]:
+def _over_limit(scores: Snapshot, most: int) -> Iterator[np.ndarray]:
     rank = f"row_number() OVER (PARTITION BY hash(video) ORDER BY {_BEST_FIRST})"
     for batch in scores.con.sql(f"SELECT place FROM drawn QUALIFY {rank} > {most}").to_arrow_reader():
         yield batch["place"].to_numpy()
@@ -298,7 +301,7 @@ def _turns_by_value(balance: Balance) -> str:
         SELECT *, CASE WHEN tier = {_MANUAL} THEN 0 WHEN due <= {last} THEN due END AS turn FROM placed"""
 
 
-def _over_budget(scores: Scores, order: str, clips: int | None, us: int | None) -> Iterator[np.ndarray]:
+def _over_budget(scores: Snapshot, order: str, clips: int | None, us: int | None) -> Iterator[np.ndarray]:
     """`order`: SQL for the clips in the order in which they are drawn."""
     sql = f"SELECT place, tier, us FROM {order}"
     budget, spent = us if clips is None else clips, 0
@@ -330,7 +333,7 @@ class _Example(NamedTuple):
     place: int
 
 
-def balance_groups(scores: Scores, balance: Balance, before: ClipSet, after: ClipSet, examples: int) -> list[Group]:
+def balance_groups(scores: Snapshot, balance: Balance, before: ClipSet, after: ClipSet, examples: int) -> list[Group]:
     """Return the groups of the clips `before`, the largest first. Raises RulesError if there are no clusters."""
     fitted = None if balance.by else _fitted(scores, Balance(content=True, clusters=balance.clusters))
     column, sign = _best_column(scores, balance)

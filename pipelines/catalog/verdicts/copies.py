@@ -16,10 +16,11 @@ import pyarrow.compute as pc
 
 from curation.rules.sampling_rules import COPIES, SPLIT
 from curation.scorers.duplicates.fingerprint_format import COPY, COPY_MATCH, SAME, SIZE, STILL
-from pipelines.catalog.scores.by_part import Scores, clips_where, stored_rows
+from pipelines.catalog.scores.by_part import clips_where
 from pipelines.catalog.scores.clip_ids import places_of_ids, with_ids
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot, stored_rows
 
 # ----------------------------------------------------------------------------------------------------------------------
 # What makes one copy of a clip better than another.
@@ -56,7 +57,7 @@ _CROP_FACTORS = (
 )
 
 
-def merits_of(scores: Scores, places: np.ndarray, groups: np.ndarray, crop: bool) -> Merits:
+def merits_of(scores: Snapshot, places: np.ndarray, groups: np.ndarray, crop: bool) -> Merits:
     """Return the merits of the clips in these ascending places. Copies have the same number in `groups`."""
     wanted = ClipSet.at(scores.clips, [places])
     parts = list(scores.map(_merits_in, wanted, crop, step="comparing copies", only=wanted))
@@ -123,13 +124,13 @@ class Contest(NamedTuple):
     advantage: str
 
 
-def was_compared(scores: Scores) -> bool:
+def was_compared(scores: Snapshot) -> bool:
     """Whether deduplication has looked at any clip."""
     measured = scores.measured[scores.score("near_duplicate").name]
     return bool(measured.scored or measured.failed)
 
 
-def worse_copies(scores: Scores, competing: ClipSet, crop: bool) -> ClipSet:
+def worse_copies(scores: Snapshot, competing: ClipSet, crop: bool) -> ClipSet:
     """Which of the competing clips have a better copy among these, by `copy_merits.ORDER`.
 
     A clip that a person has corrected is better than any other, and stays.
@@ -143,7 +144,7 @@ def worse_copies(scores: Scores, competing: ClipSet, crop: bool) -> ClipSet:
     return ClipSet.at(scores.clips, [worse, copy[competing.has(copy) & competing.has(joined)]])
 
 
-def contest_of(scores: Scores, competing: ClipSet, crop: bool, place: int) -> Contest | None:
+def contest_of(scores: Snapshot, competing: ClipSet, crop: bool, place: int) -> Contest | None:
     """Compare a clip with its best competing copy. Return None if it has none, or if neither drops the other."""
     ranked = _best_first(scores, crop)
     places, groups = ranked["place"].to_numpy(), ranked["group"].to_numpy()
@@ -161,7 +162,7 @@ def contest_of(scores: Scores, competing: ClipSet, crop: bool, place: int) -> Co
     return Contest(winner, loser, advantage(merits, winner_row, loser_row))
 
 
-def _best_first(scores: Scores, crop: bool) -> pa.Table:
+def _best_first(scores: Snapshot, crop: bool) -> pa.Table:
     """Return `place`, `group` and `is_corrected` of the clips that have a copy, with the best of each group first."""
 
     def rank() -> pa.Table:
@@ -175,14 +176,14 @@ def _best_first(scores: Scores, crop: bool) -> pa.Table:
     return scores.lasting(f"best copies, crop {crop}", rank)
 
 
-def without_takes(scores: Scores, pairs: np.ndarray) -> np.ndarray:
+def without_takes(scores: Snapshot, pairs: np.ndarray) -> np.ndarray:
     """Of the places (2, N) of similar clips that no signature has matched, leave out takes from one fixed camera."""
     is_take = _have_signatures(scores, pairs)
     is_take[is_take] = _judged(scores, pairs[:, is_take], lambda *given: _cosines(*given) >= SAME)
     return pairs[:, ~is_take]
 
 
-def _have_signatures(scores: Scores, pairs: np.ndarray) -> np.ndarray:
+def _have_signatures(scores: Snapshot, pairs: np.ndarray) -> np.ndarray:
     signed = clips_where(scores, _has_signature, step="finding copies")
     return np.asarray(signed.has(pairs[0]) & signed.has(pairs[1]))
 
@@ -192,7 +193,7 @@ def _has_signature(part: PartScores) -> np.ndarray:
     return np.asarray(pc.and_(clips["copy_signature_model"].is_valid(), clips["copy_signature_error"].is_null()), bool)
 
 
-def copies_of(scores: Scores, clip_ids: list[str]) -> list[str]:
+def copies_of(scores: Snapshot, clip_ids: list[str]) -> list[str]:
     """The clips for which `worse_copies` depends on these."""
     own = with_ids(scores, clip_ids)
     places, groups = scores.once("copies", lambda: _groups(scores))
@@ -201,7 +202,7 @@ def copies_of(scores: Scores, clip_ids: list[str]) -> list[str]:
     return [each for table in stored_rows(scores, related, ["clip_id"]) for each in table["clip_id"].to_pylist()]
 
 
-def _copies_of_joined_parts(scores: Scores) -> np.ndarray:
+def _copies_of_joined_parts(scores: Snapshot) -> np.ndarray:
     """Places (2, N) of uncorrected clips and of the joined clips that have their footage in a later part."""
     parts = [(clip_id, part) for clip_id, part in scores.joined_parts if part["fingerprint"]]
     if not parts:
@@ -232,7 +233,7 @@ def _is_nearest_to(part: PartScores, clip_ids: list[str]) -> np.ndarray:
     return np.asarray(pc.is_in(part.stored(["nearest_clip"])["nearest_clip"], pa.array(clip_ids)), bool)
 
 
-def _groups(scores: Scores) -> tuple[np.ndarray, np.ndarray]:
+def _groups(scores: Snapshot) -> tuple[np.ndarray, np.ndarray]:
     """The places of the clips that have a copy, and for each a number that its copies have too."""
     matched = links(scores, clips_where(scores, _is_copy, step="finding copies"), "nearest_clip")
     pairs = _candidates(scores)
@@ -243,7 +244,7 @@ def _is_copy(part: PartScores) -> np.ndarray:
     return np.asarray(pc.equal(part.stored(["nearest_match"])["nearest_match"], COPY_MATCH).fill_null(False), bool)
 
 
-def _judged(scores: Scores, pairs: np.ndarray, test: Callable[..., np.ndarray]) -> np.ndarray:
+def _judged(scores: Snapshot, pairs: np.ndarray, test: Callable[..., np.ndarray]) -> np.ndarray:
     """Return what a test like `_are_certain` says of the fingerprints of the clips in these places (2, N)."""
     places, passed = np.unique(pairs), np.zeros(pairs.shape[1], bool)
     if not len(places):
@@ -255,7 +256,7 @@ def _judged(scores: Scores, pairs: np.ndarray, test: Callable[..., np.ndarray]) 
     return passed
 
 
-def _candidates(scores: Scores) -> np.ndarray:
+def _candidates(scores: Snapshot) -> np.ndarray:
     """Places (2, N) of clips and of their nearest ones, which are as long as they are stored and lack a signature.
 
     A joined clip has the fingerprint of its first part, so its length says nothing.
@@ -288,7 +289,7 @@ def _codes(texts: pa.ChunkedArray) -> np.ndarray:
     return np.asarray(pc.index_in(texts, pc.unique(texts).drop_null()).fill_null(-1))
 
 
-def _fingerprints(scores: Scores, places: np.ndarray) -> np.ndarray:
+def _fingerprints(scores: Snapshot, places: np.ndarray) -> np.ndarray:
     """(N, SIZE) of clips in ascending places, mapped from a file; zeros, which match nothing, where a clip has none."""
     with tempfile.TemporaryFile() as file:
         found = np.memmap(file, np.float32, "w+", shape=(len(places), SIZE))
@@ -312,7 +313,7 @@ def _cosines(vectors: np.ndarray, first: np.ndarray, second: np.ndarray) -> np.n
 # Columns that name another clip, such as `nearest_clip`, followed across parts. Memory grows with the links only.
 
 
-def links(scores: Scores, naming: ClipSet, column: str) -> np.ndarray:
+def links(scores: Snapshot, naming: ClipSet, column: str) -> np.ndarray:
     """Places (2, N) of the `naming` clips, which have a value in the column, and of the clips that it names.
 
     A link to a clip that is gone is left out.

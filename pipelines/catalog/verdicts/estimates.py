@@ -6,9 +6,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pipelines.catalog.scores.by_part import Scores, reusable
+from pipelines.catalog.rows.parts import ClipPart
 from pipelines.catalog.scores.clip_set import ClipSet
-from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.part_scores import PartScores, Results, reusable
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.survey import sample_rows
 from pipelines.catalog.verdicts.decide import Outcome, outcome_of, trims_in
 from pipelines.catalog.verdicts.reasons import LAST_FILTERS, Bound, Reason, first_reasons, held, keeps_of, masks
@@ -23,17 +24,17 @@ class Estimate(NamedTuple):
 
 
 class Sample(PartScores):
-    """The sampled clips as one part. Its values are those that `Scores.read` has put aside, so it reads no file.
+    """The sampled clips as one part. Its values are those that `Snapshot.read` has put aside, so it reads no file.
 
     Attributes:
         places: where its clips are among all clips.
     """
 
-    def __init__(self, scores: Scores, stride: int) -> None:
+    def __init__(self, scores: Snapshot, stride: int) -> None:
         parts = list(scores.map(_sampled, stride, step="drawing a sample"))
         starts = scores.part_starts
         self.places = np.concatenate([start + some["rows"] for start, some in zip(starts, parts, strict=False)])
-        super().__init__([], [0, len(self.places)], scores.clip_schema, gates=scores.gates)
+        super().__init__(ClipPart("", "", scores.clip_schema), len(self.places), Results(), gates=scores.gates)
         self._scores = scores
         self._us = np.concatenate([some["us"] for some in parts])
         self._gates = np.concatenate([some["gate"] for some in parts])
@@ -60,7 +61,7 @@ def _sampled(part: PartScores, stride: int) -> dict[str, np.ndarray]:
     return {"rows": rows, "us": part.durations_us[rows], "gate": part.gate_codes[rows]}
 
 
-def sample_of(scores: Scores) -> Sample | None:
+def sample_of(scores: Snapshot) -> Sample | None:
     """Return the dataset's sample, or None if it is small enough to need none."""
     stride = scores.sample_stride
     if stride is None:
@@ -69,7 +70,7 @@ def sample_of(scores: Scores) -> Sample | None:
     return found
 
 
-def estimate(scores: Scores, sample: Sample, bounds: Sequence[Bound], counted: Outcome) -> Estimate:
+def estimate(scores: Snapshot, sample: Sample, bounds: Sequence[Bound], counted: Outcome) -> Estimate:
     """Estimate what the bounds do.
 
     Args:

@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores, score_of
 from pipelines.catalog.scores.score_columns import scattered
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.decide import Outcome
 from pipelines.catalog.verdicts.reasons import Reason, columns_read, holders_of_any
 
@@ -31,7 +31,7 @@ class Beside(NamedTuple):
     threshold: float
 
 
-def some_of(scores: Scores, clips: ClipSet, most: int) -> list[int]:
+def some_of(scores: Snapshot, clips: ClipSet, most: int) -> list[int]:
     """Return the places of up to `most` of these clips: always the same ones, and asking for more gives those too."""
     found: list[list[int]] = []
     for parts in _rounds(scores):
@@ -42,7 +42,7 @@ def some_of(scores: Scores, clips: ClipSet, most: int) -> list[int]:
     return _in_turn(found)[:most]
 
 
-def with_reasons(scores: Scores, result: Outcome, groups: Sequence[Sequence[Reason]], most: int) -> list[list[int]]:
+def with_reasons(scores: Snapshot, result: Outcome, groups: Sequence[Sequence[Reason]], most: int) -> list[list[int]]:
     """Return for each group of an outcome's reasons the places of up to `most` clips that have one of them."""
     wanted = [min(most, result.total(result.has(group))[0]) for group in groups]
     asked = (list(result.reasons), [{reason.bit for reason in group} for group in groups], most)
@@ -62,7 +62,7 @@ def _with_reasons(part: PartScores, found: Sequence[Reason], groups: Sequence[se
     return [[part.start + row for row in some] for some in rows]
 
 
-def nearest(scores: Scores, sides: Sequence[Beside], most: int) -> list[list[int]]:
+def nearest(scores: Snapshot, sides: Sequence[Beside], most: int) -> list[list[int]]:
     """Return for each side the places of up to `most` clips that are next to its threshold, the nearest first."""
     ends = [(side.column, rank) for side in sides for rank in _end_ranks(scores, side.column)]
     scores.find_ranks(ends)
@@ -79,12 +79,12 @@ def nearest(scores: Scores, sides: Sequence[Beside], most: int) -> list[list[int
     return [[place for _, place in sorted(some)[:most]] for some in found]
 
 
-def _end_ranks(scores: Scores, column: str) -> list[int]:
+def _end_ranks(scores: Snapshot, column: str) -> list[int]:
     count = scores.ranked(column).count
     return [0, count - 1] if count else []
 
 
-def _has_clips(scores: Scores, side: Beside) -> bool:
+def _has_clips(scores: Snapshot, side: Beside) -> bool:
     """An empty side would else be searched for in every part."""
     values = scores.ranked(side.column)
     ends = np.array([values.at(rank) for rank in _end_ranks(scores, side.column)], values.kind)
@@ -105,7 +105,7 @@ def _nearest(part: PartScores, sides: Sequence[Beside], most: int) -> list[list[
     return found
 
 
-def _rounds(scores: Scores) -> Iterator[list[slice]]:
+def _rounds(scores: Snapshot) -> Iterator[list[slice]]:
     """Yield the rows of all parts, scattered over the dataset. Each round has twice the clips of the one before."""
     parts = [rows for rows in scores.part_rows() if rows.stop > rows.start]
     group, least = list[slice](), _LEAST_CLIPS
@@ -118,7 +118,7 @@ def _rounds(scores: Scores) -> Iterator[list[slice]]:
         yield group
 
 
-def _first_clips(scores: Scores, parts: Sequence[slice]) -> ClipSet:
+def _first_clips(scores: Snapshot, parts: Sequence[slice]) -> ClipSet:
     return ClipSet.at(scores.clips, [np.array([rows.start for rows in parts])])
 
 

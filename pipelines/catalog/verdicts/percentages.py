@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping, Sequence
 
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.decide import Outcome, population
 from pipelines.catalog.verdicts.estimates import Estimate, sample_of
 from pipelines.catalog.verdicts.reasons import Bound, Reason, columns_read, held
@@ -14,7 +14,7 @@ Sides = tuple[float | None, float | None]
 
 
 def percent_beyond(
-    scores: Scores, bounds: Sequence[Bound], counted: Estimate, *, is_estimate: bool
+    scores: Snapshot, bounds: Sequence[Bound], counted: Estimate, *, is_estimate: bool
 ) -> dict[str, Sides]:
     """Return by score the percentages of the clips that lie beyond its thresholds.
 

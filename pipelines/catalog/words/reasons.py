@@ -14,7 +14,6 @@ from curation.rules.repairs import OVERLAYS
 from curation.rules.sampling_rules import BALANCE
 from curation.scoring.column import Words
 from curation.url_secrets import without_secrets
-from pipelines.catalog.scores.by_part import Scores
 
 _WITHOUT_SCORE = {
     "copies worse": "copy of a better clip",
@@ -85,12 +84,6 @@ def reasons_words(reasons: Iterable[str], known: Sequence[Score] = ()) -> str:
 def menu_words(reasons: Sequence[str], known: Sequence[Score] = ()) -> dict[str, str]:
     """`reason_words` of each."""
     return {reason: reason_words(reason, known) for reason in reasons}
-
-
-def videos_without_clips(scores: Scores) -> int:
-    """How many videos failed, are duplicates, or have no usable shot."""
-    sql = "SELECT count(*) FROM sources WHERE coalesce(clips, 0) = 0"
-    return int(scores.lasting(sql, lambda: scores.con.execute(sql).fetchall()[0][0]))
 
 
 def no_clip_words(source: Mapping[str, Any]) -> str:

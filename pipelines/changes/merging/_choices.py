@@ -17,11 +17,10 @@ from curation.rules.rules import RulesError
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import names, read_decision, write_decision
 from pipelines.catalog.decisions.given_rules import read_rules
-from pipelines.catalog.decisions.sets import change_set, stored_sets
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.rows import corrected_scores
 from pipelines.catalog.rows.journal import TAG, Edits, conflict_warnings
+from pipelines.catalog.rows.sets import change_set, stored_sets
 from pipelines.catalog.tables.unfinished import HELD, MERGE
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.words.formatting import some_of
@@ -211,7 +210,7 @@ class PartRules:
         for name in sorted(self._theirs.keys() - {spec.decision.name}):
             try:
                 with catalog.lock:
-                    scores = whole_scores(catalog)
+                    scores = catalog.now()
                     write_decision(
                         self._merged, scores, read_rules(rules_of(name), self._merged, scores, warnings.warn), name
                     )

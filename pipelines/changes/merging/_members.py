@@ -12,7 +12,7 @@ from curation.fetch.location import escaped, local_uri
 from curation.plural import plural
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.queries.stamps import Stamps, table_files
+from pipelines.catalog.scores.stamps import Stamps, table_files
 from pipelines.catalog.words.formatting import some_of
 from pipelines.changes.removal.parts import JOURNAL
 from pipelines.errors import Refused

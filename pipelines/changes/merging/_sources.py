@@ -15,10 +15,10 @@ import pyarrow.compute as pc
 from curation.dataset.schema import CONTENT_ID, SOURCES
 from curation.dataset.video_identity import file_keys, video_ids
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.scores.score_table import connect
 from pipelines.catalog.tables.commit import stage_file
 from pipelines.catalog.tables.files import in_groups, names_after, numbered
 from pipelines.catalog.tables.spill import insert
+from pipelines.catalog.tables.sql import connect
 from pipelines.catalog.tables.tasks import wide_tasks
 from pipelines.changes.merging._columns import replaced
 from pipelines.changes.merging._members import Member, reading

@@ -27,7 +27,7 @@ from curation.weights.registry import have_one_scale
 from curation.weights.retired import mixed_version
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.inputs import read_job_inputs, write_job_inputs
-from pipelines.catalog.queries.stamps import table_files
+from pipelines.catalog.scores.stamps import table_files
 from pipelines.catalog.tables.change import Change
 from pipelines.catalog.tables.commit import finish_compaction, replace_tables
 from pipelines.catalog.tables.spill import enough_room

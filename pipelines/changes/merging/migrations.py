@@ -8,8 +8,8 @@ import json
 from collections.abc import Mapping
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.sets import stored_sets
 from pipelines.catalog.rows.journal import FOOTAGE
+from pipelines.catalog.rows.sets import stored_sets
 from pipelines.changes.merging._carried import Carried, digest
 from pipelines.choices.footage.cuts import Layout, take_in_cuts
 from pipelines.choices.footage.rule import COLUMN, DECISION, SET, PlacedClip, VideoChoices

@@ -13,7 +13,6 @@ import pyarrow as pa
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.row_updates import saved_rows
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
 from pipelines.catalog.rows.journal import FOLLOWED, TAG, Edits
 from pipelines.catalog.verdicts.copies import COPY_OF_REMOVED, DEDUPLICATING, copies_of
@@ -24,7 +23,7 @@ from pipelines.changes.removal.decisions import readable
 
 def certain_copies(dataset: Dataset, clip_ids: Collection[str]) -> set[str]:
     """Return the other clips that the rule `copies` takes for the same footage as these."""
-    return set(copies_of(whole_scores(open_catalog(dataset)), list(clip_ids))).difference(clip_ids)
+    return set(copies_of(open_catalog(dataset).now(), list(clip_ids))).difference(clip_ids)
 
 
 def find_kept_copies(takedown: Takedown) -> Iterator[Trace]:

@@ -22,8 +22,7 @@ from pipelines.catalog.decisions.files import (
 )
 from pipelines.catalog.decisions.row_updates import change_choices, is_current, replace_rows, saved_rows
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import forget_parts, whole_scores
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot, forget_parts
 from pipelines.catalog.transaction import transaction
 from pipelines.changes.removal.media import Show
 from pipelines.report.page import write_report
@@ -72,7 +71,7 @@ def refresh(dataset: Dataset, shown: str | None, show: Show) -> None:
         for record in readable(dataset):
             show(f"counting decision {record['name']}")
             with suppress(RulesError):  # its set or column is gone
-                _recount(dataset, whole_scores(catalog, every_score=True), record)
+                _recount(dataset, catalog.now().with_all_scores(), record)
     described = {name.removesuffix(".json") for name in storage.list("statistics") if name.endswith(".json")}
     for name in [*sorted(described - {shown}), *[shown] * (shown is not None)]:
         show(f"writing the statistics of {name}")
@@ -85,7 +84,7 @@ def refresh(dataset: Dataset, shown: str | None, show: Show) -> None:
         storage.remove("report.html")
 
 
-def _recount(dataset: Dataset, scores: Scores, record: dict[str, Any]) -> None:
+def _recount(dataset: Dataset, scores: Snapshot, record: dict[str, Any]) -> None:
     """A decision whose thresholds still give its rows is up to date. Any other stays marked as outdated."""
     bounds = bounds_of(scores, record)
     if is_current(dataset, record["name"], scores, bounds, pa.array([], pa.string())):

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.score_table import high_column, low_column
+from pipelines.catalog.scores.score_columns import high_column, low_column
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.decide import Marked
 from pipelines.catalog.verdicts.reasons import Bound, judged_score, read_for
 from pipelines.catalog.words.reasons import reason_words
@@ -62,7 +62,7 @@ class Evidence(NamedTuple):
     is_repaired: bool
 
     @classmethod
-    def of(cls, scores: Scores, bounds: Sequence[Bound]) -> "Evidence":
+    def of(cls, scores: Snapshot, bounds: Sequence[Bound]) -> "Evidence":
         """Return that for these bounds."""
         is_repaired = any(bound.crop for bound in bounds)
         read_for(scores, _SCORES, is_repaired)
@@ -115,7 +115,7 @@ def doubts_in(part: PartScores, evidence: Evidence, marks: Marked, video: np.nda
     return Doubts(np.where(marks.keeps, _KEPT + weights.sum(axis=0), of_dropped), weights.argmax(axis=0), list(cues))
 
 
-def _thresholds(scores: Scores, bounds: Sequence[Bound]) -> Iterator[_Threshold]:
+def _thresholds(scores: Snapshot, bounds: Sequence[Bound]) -> Iterator[_Threshold]:
     def words(reason: str) -> str:
         return "a bad crop?" if reason == "crop_loss above" else f"{reason_words(reason, scores.known)}?"
 

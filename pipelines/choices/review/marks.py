@@ -22,6 +22,7 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, PART
 from curation.clips.mask import MASKED_FROM, OVERLAY_BOXES, stored_mask
+from curation.dataset.large_columns import id_numbers
 from curation.errors import CannotDecode
 from curation.machine import cpu_count
 from curation.plural import plural
@@ -37,7 +38,6 @@ from pipelines.catalog.outputs import removals, write_unless_removed
 from pipelines.catalog.rows.corrected_overlays import Sides, is_centred_in, mark_sides
 from pipelines.catalog.rows.journal import OVERLAY, YES, Change, Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts
-from pipelines.catalog.scores.clip_ids import id_numbers
 from pipelines.catalog.tables.media import clip_media
 from pipelines.catalog.tables.spill import insert, spilling
 from pipelines.catalog.tables.tasks import over_parts

@@ -13,10 +13,11 @@ import pyarrow as pa
 from curation.dataset.schema import BY_HAND
 from curation.rules.columns import WITHOUT_COLUMN, Column
 from pipelines.catalog.rows.journal import REVIEWED, Change, Edits
-from pipelines.catalog.scores.by_part import Scores, as_set, at_places, select_clips
+from pipelines.catalog.scores.by_part import as_set, select_clips
 from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores, digest_of
+from pipelines.catalog.scores.snapshot import Snapshot, at_places
 from pipelines.catalog.scores.videos import video_numbers
 from pipelines.catalog.verdicts.decide import Marked, judge
 from pipelines.catalog.verdicts.reasons import (
@@ -62,7 +63,7 @@ class QueueClips(NamedTuple):
 class Queue:
     """The queue of a decision as of now. A clip is compared with those of its video that are in its part."""
 
-    def __init__(self, scores: Scores, edits: Edits, bounds: Sequence[Bound]) -> None:
+    def __init__(self, scores: Snapshot, edits: Edits, bounds: Sequence[Bound]) -> None:
         filters = [bound for bound in bounds if bound.rule.score != BY_HAND.name]
         judged = judge(scores, filters)
         self._scores, self._edits, self._reasons = scores, edits, list(judged.outcome.reasons)
@@ -172,7 +173,7 @@ def _is_similar(part: PartScores, found: Sequence[Reason], example: ClipSet) -> 
     return np.asarray((video == video[row]) & (made == made[row]))
 
 
-def _can_err(scores: Scores, reason: Reason) -> bool:
+def _can_err(scores: Snapshot, reason: Reason) -> bool:
     """A budget, a copy or a fact such as the height cannot be judged by watching the clip."""
     is_fact = isinstance(scores.by_name.get(reason.filter), Column) and reason.filter != "crop_loss"
     return not (is_fact or reason.filter in WITHOUT_COLUMN)

@@ -25,18 +25,18 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.queries.clip_list import ClipList, SortKey, places_of
 from pipelines.catalog.queries.moves import Moves
 from pipelines.catalog.rows.journal import TAGS
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.clip_ids import known_places, with_ids
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import delivered_s
-from pipelines.catalog.scores.videos import clips_of_sources
+from pipelines.catalog.scores.videos import clips_of_sources, videos_without_clips
+from pipelines.catalog.statistics.filters import dropping_filters
 from pipelines.catalog.tables.media import KeyFrame
 from pipelines.catalog.verdicts.decide import outcome
 from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND, Bound, choices, crop_limit, has_masks, overridden, reasons
 from pipelines.catalog.words import display, formatting
-from pipelines.catalog.words.filters import dropping_filters
-from pipelines.catalog.words.reasons import filter_words, reasons_words, videos_without_clips
+from pipelines.catalog.words.reasons import filter_words, reasons_words
 from pipelines.catalog.words.timeline import Totals, short_shots, timeline
 from pipelines.choices.manual_edits import original
 from pipelines.dashboard.common.datasets import OpenDataset
@@ -66,7 +66,7 @@ class Browser:
     """One request's access to a dataset, which is pinned to its snapshot."""
 
     def __init__(self, data: OpenDataset, view: View) -> None:
-        self.data, self.view, self.scores, self.edits = data, view, data.parts, data.snapshot.edits.refresh()
+        self.data, self.view, self.scores, self.edits = data, view, data.snapshot, data.snapshot.edits.refresh()
         self.bounds: list[Bound] = data.bounds(view.rules, view.recorded)
         self._listings: dict[str, listing.Answer] = self.scores.once("listings", dict)
 
@@ -136,7 +136,7 @@ class Browser:
             places = moves.new_places(np.array(list(likeness), np.int64)).tolist()
             likeness = {place: value for place, value in zip(places, likeness.values(), strict=True) if place >= 0}
         carried = replace(result, clips=moves.carried(result.clips), likeness=likeness, telling_frame=None)
-        scores.once("listings", dict)[key] = carried
+        scores.once("listings", dict[str, listing.Answer])[key] = carried
 
     def places(self, clip_ids: Sequence[str]) -> np.ndarray:
         return places_of(self.scores, clip_ids)
@@ -319,12 +319,12 @@ _MATCHES = f"status = 'ok' AND contains(CASE WHEN contains($1, '/') THEN lower(s
 _LOSSES = ("lost_transition", "lost_short", "lost_keyframe", "lost_error")
 
 
-def suggested_uris(scores: Scores, part: str) -> list[str]:
+def suggested_uris(scores: Snapshot, part: str) -> list[str]:
     sql = f"SELECT source_uri FROM sources WHERE {_MATCHES} ORDER BY {_NAME}, 1 LIMIT 20"
     return [without_secrets(uri) for (uri,) in scores.con.execute(sql, [part]).fetchall()]
 
 
-def matching_ids(scores: Scores, text: str) -> list[str]:
+def matching_ids(scores: Snapshot, text: str) -> list[str]:
     """The source with this id, URI or file name; else all whose file name contains it, or with a `/`, whose URI does.
 
     Raises:
@@ -338,7 +338,7 @@ def matching_ids(scores: Scores, text: str) -> list[str]:
     return [source_id for (source_id,) in found]
 
 
-def default_order(scores: Scores) -> str:
+def default_order(scores: Snapshot) -> str:
     return BY_NAME if scores.clips <= _SORTED_CLIPS else AS_STORED
 
 
@@ -355,7 +355,7 @@ def _padded_names(part: PartScores, _: None) -> pa.Array:
     return names.take(uris.indices)
 
 
-def source_facts(scores: Scores, source_id: str) -> tuple[str, float, Totals]:
+def source_facts(scores: Snapshot, source_id: str) -> tuple[str, float, Totals]:
     """A source's URI and duration, and what its row records of cuts and lost footage."""
     columns = ("duration_s", "hard_cuts", "gradual_cuts", *(f"{each}_s" for each in _LOSSES))
     sql = f"SELECT source_uri, {', '.join(f'coalesce({each}, 0)' for each in columns)} FROM sources WHERE source_id = ?"

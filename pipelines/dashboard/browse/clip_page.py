@@ -20,6 +20,7 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.scores.videos import clips_of_sources
 from pipelines.catalog.statistics import distributions
 from pipelines.catalog.statistics.caption_words import caption_columns
+from pipelines.catalog.statistics.filters import filter_color
 from pipelines.catalog.verdicts.decide import judge
 from pipelines.catalog.verdicts.reasons import (
     KEPT_BY_HAND,
@@ -34,7 +35,6 @@ from pipelines.catalog.verdicts.reasons import (
 )
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import has_thumbnail, shown_as_delivered, stored_media
-from pipelines.catalog.words.filters import filter_color
 from pipelines.catalog.words.reasons import reason_words, reasons_words
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.page import dressed, figure, html, look, notice, part
@@ -82,9 +82,9 @@ def failed_rules(
     """Return them without their places. `why` are the clip's stored reasons."""
     by_score = {bound.rule.score: bound for bound in bounds}
     found = []
-    for reason in (each for each in reasons(data.parts, bounds) if each.text in why and each.drops):
+    for reason in (each for each in reasons(data.snapshot, bounds) if each.text in why and each.drops):
         bound = None if reason.text.startswith("gate:") else by_score.get(reason.filter)
-        name, color = reason_words(reason.text, data.parts.known), filter_color(reason.filter, reason.unscored)
+        name, color = reason_words(reason.text, data.snapshot.known), filter_color(reason.filter, reason.unscored)
         failed = FailedRule(name, color, bound, reason.text.endswith(" below"))
         if bound is not None and reason.filter not in WITHOUT_COLUMN:
             _read_value(data, failed, reason, row)
@@ -94,7 +94,7 @@ def failed_rules(
 
 def _read_value(data: OpenDataset, failed: FailedRule, reason: Reason, row: dict[str, Any]) -> None:
     assert failed.bound is not None
-    score = judged_score(data.parts, reason.filter, failed.bound.crop)
+    score = judged_score(data.snapshot, reason.filter, failed.bound.crop)
     if reason.unscored:
         failed.note = row.get(f"{score.column}_error") or "not measured"
         return
@@ -108,13 +108,13 @@ def _read_value(data: OpenDataset, failed: FailedRule, reason: Reason, row: dict
 
 def _compared(data: OpenDataset, column: str, row: dict[str, Any]) -> Any:
     """Return a clip's value in a column such as `text_area|high`, which is its highest over the frames."""
-    value = row.get(data.parts.score(column.partition("|")[0]).column)
+    value = row.get(data.snapshot.score(column.partition("|")[0]).column)
     return formatting.over_frames(value, column) if isinstance(value, list) else value
 
 
 def add_places(data: OpenDataset, bounds: Sequence[Bound], rules: Sequence[FailedRule]) -> None:
     """Give the rules their histograms. These are the ones of Decide, which a large dataset has in its cache."""
-    scores = data.parts
+    scores = data.snapshot
     measured = [(scores.score(each.bound.rule.score), each) for each in rules if each.bound and each.value is not None]
     if not measured:
         return
@@ -185,7 +185,7 @@ def read_clip(dataset: OpenDataset, clip_id: str, place: int | None, view: View)
     if row is None:
         return None
     bounds = dataset.bounds(view.rules, view.recorded)
-    of_source = dataset.rows(clips_of_sources(dataset.parts, [row["source_id"]]).places().tolist())
+    of_source = dataset.rows(clips_of_sources(dataset.snapshot, [row["source_id"]]).places().tolist())
     around = dressed(dataset, bounds, sorted(of_source, key=lambda each: each["start_s"]), view.query())
     length = dataset.ask_sources("SELECT max(duration_s) FROM sources WHERE source_id = ?", [row["source_id"]])[0][0]
     end = max(each["start_s"] + each["duration_s"] for each in around)
@@ -198,7 +198,7 @@ def read_clip(dataset: OpenDataset, clip_id: str, place: int | None, view: View)
 
 
 def _copy(dataset: OpenDataset, bounds: Sequence[Bound], place: int) -> tuple[str, str] | None:
-    contest = copy_contest(dataset.parts, bounds, place)
+    contest = copy_contest(dataset.snapshot, bounds, place)
     if contest is None:
         return None
     has_won = contest.winner == place
@@ -222,7 +222,7 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
                 html(part("about", "This dataset has the clip's scores, but not its video."))
             kept = KEPT_BY_HAND if row["clip_id"] in view.by_hand.keep else "kept"
             kept = ", ".join(filter(None, (kept, row.get("_repair"))))
-            verdict = ui.label(reasons_words(found.reasons, dataset.parts.known) or kept).classes("verdict")
+            verdict = ui.label(reasons_words(found.reasons, dataset.snapshot.known) or kept).classes("verdict")
             verdict.classes(look(found.reasons)).style("margin-top: 12px; width: fit-content")
             by = f"by decision {view.saved}" if view.saved else "by the rules in this link"
             ui.label(by).classes("hint").style("display: inline-block; margin: 0 10px")
@@ -237,7 +237,9 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
                 ui.link("Back to deciding", f"/d/{quote(dataset.name)}?{view.query()}")
             html(part("in_source", row))
             html(
-                part("timeline", found.around, row["clip_id"], found.length_s, link, view.query(), dataset.parts.known)
+                part(
+                    "timeline", found.around, row["clip_id"], found.length_s, link, view.query(), dataset.snapshot.known
+                )
             )
             here = next(i for i, each in enumerate(found.around) if each["clip_id"] == row["clip_id"])
             html(part("clips", found.around[max(0, here - 2) : here] + found.around[here + 1 : here + 3], link))
@@ -262,7 +264,7 @@ def _show_details(dataset: OpenDataset, found: Found) -> None:
         html(part("pairs", found.captions)).style("margin-bottom: 16px")
     html("<h2>Scores</h2>")
     html(part("scores", sorted(found.scores, key=lambda score: (not score[3], not score[2]))))
-    names = {score.column: score.name for score in dataset.parts.known}
+    names = {score.column: score.name for score in dataset.snapshot.known}
     names |= {column: column.replace("_", " ") for column in caption_columns()}
     models = [(name, row[f"{column}_model"]) for column, name in names.items() if row.get(f"{column}_model")]
     origin = [(label, _plain(key, row[key])) for key, label in _PROVENANCE.items()]
@@ -300,23 +302,23 @@ def _scores(
         bound.rule.score: formatting.rule_words(bound.resolved() | {"frames": bound.rule.frames}) for bound in bounds
     }
     failed = {reason.rpartition(" ")[0] for reason in reasons}
-    masked = masked_clips(dataset.parts, bounds)
+    masked = masked_clips(dataset.snapshot, bounds)
     listed = {*wants, *(("mask_area", "mask_on_face") if masked else ())}
 
     def verdict(name: str) -> str:
         if f"{name} unscored" in reasons:
             return "dropped, because it has no score"
-        if name not in wants or row["gate"] or row[dataset.parts.score(name).column] is None:
+        if name not in wants or row["gate"] or row[dataset.snapshot.score(name).column] is None:
             return ""
-        judged = judged_score(dataset.parts, name, bounds[0].crop)
+        judged = judged_score(dataset.snapshot, name, bounds[0].crop)
         after = f" (after cropping: {formatting.score(row[judged.column])})" * (judged.name != name)
-        twin = masked_score(dataset.parts, name)
+        twin = masked_score(dataset.snapshot, name)
         if masked and twin and row["place"] in masked.judged_by(twin) and row[twin.column] is not None:
             after = f" (with the mask: {formatting.score(row[twin.column])})"
         return f"{'dropped, because the rule is' if name in failed else 'kept by the rule'}: {wants[name]}{after}"
 
     found = []
-    for score in dataset.parts.known:
+    for score in dataset.snapshot.known:
         value, error = row[score.column], row[f"{score.column}_error"]
         if error and error.startswith("no_audio"):
             shown = "no audio"
@@ -330,11 +332,11 @@ def _scores(
             shown = ", ".join(map(formatting.value, value))
         else:
             shown = value if isinstance(value, str) else formatting.value(value)
-        measured = dataset.parts.measured[score.name]
+        measured = dataset.snapshot.measured[score.name]
         if value is None and not error and not measured.scored and not measured.failed:
             continue  # a stage that was off for the whole dataset
         found.append((score.name, shown, verdict(score.name), score.name in failed))
-    for each in dataset.parts.filterable:
+    for each in dataset.snapshot.filterable:
         if isinstance(each, Column) and (each.name in listed or is_joined(each)):
             found.append((each.name, formatting.score(row[each.column]), verdict(each.name), each.name in failed))
     for key in ("flow_dx", "flow_dy", "flow_divergence", "flow_curl", "flow_residual"):

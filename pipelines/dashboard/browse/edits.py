@@ -9,9 +9,9 @@ from fastapi.responses import JSONResponse
 from pydantic import BaseModel, ConfigDict
 
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.queries.parted_scores import ClipsChanged, whole_scores
 from pipelines.catalog.rows.journal import Change
 from pipelines.catalog.scores.by_part import as_set
+from pipelines.catalog.scores.part_tasks import ClipsChanged
 from pipelines.catalog.transaction import transaction
 from pipelines.choices import manual_edits, video_choices
 from pipelines.dashboard.browse import concepts, review
@@ -162,7 +162,7 @@ def _choose(browser: Browser, choices: dict[str, Any]) -> dict[str, Any]:
     view, message = browser.view, manual_edits.choice_words(choices)
     if view.saved or not (view.rules.rules or browser.data.decisions()):
         name = view.saved or "default"
-        scores = whole_scores(browser.data.clips.catalog)
+        scores = browser.data.clips.catalog.now()
         _, before, warning = manual_edits.choose(browser.data.dataset, scores, name, choices)
         answer = {"decision": name, "message": "; ".join(filter(None, (f"{message} in decision {name}", warning)))}
     else:

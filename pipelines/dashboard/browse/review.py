@@ -19,9 +19,9 @@ from pipelines.catalog.decisions.audit import ANSWERS, Audit, audit_lines
 from pipelines.catalog.queries.clip_list import ClipList
 from pipelines.catalog.rows.corrected_overlays import shown_boxes, sides_of
 from pipelines.catalog.rows.journal import Change, counted
-from pipelines.catalog.scores.by_part import at_places
 from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import at_places
 from pipelines.catalog.scores.videos import video_numbers
 from pipelines.catalog.verdicts.reasons import crop_limit, has_masks
 from pipelines.catalog.words import display

@@ -20,10 +20,10 @@ from curation.advice import split_advice
 from curation.rules.rules import RulesError
 from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.rows.part_cache import exploring
+from pipelines.catalog.scores.part_cache import exploring
+from pipelines.catalog.statistics.filters import verdict_words
 from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.words import formatting
-from pipelines.catalog.words.filters import verdict_words
 from pipelines.choices.review.queue import SCREEN
 from pipelines.dashboard.browse import browser as _browser
 from pipelines.dashboard.browse import concepts
@@ -156,7 +156,7 @@ def browse_routes(
     @router.get("/browse/sources")
     def sources(name: str, q: str = "") -> list[str]:
         with opened(name) as data:
-            return _browser.suggested_uris(data.parts, q)
+            return _browser.suggested_uris(data.snapshot, q)
 
     @router.get("/browse/footage")
     def footage(request: Request, name: str, clip: str) -> JSONResponse:
@@ -240,7 +240,7 @@ def browse_routes(
         with opened(name) as data, data.lock, showing(show):
             if asked.action == "filter":
                 return concepts.use_as_filter(Browser(data, read_view(data, request.query_params)), asked.name)
-            search, lacks_embeddings = _question(request.query_params, images), model_of(data.parts) is None
+            search, lacks_embeddings = _question(request.query_params, images), model_of(data.snapshot) is None
             starts_jobs = runs_jobs or queue is not None
             if lacks_embeddings and not (starts_jobs and asked.action == "embed"):
                 return concepts.offer_embeddings(data, asked.name, search, starts_jobs)

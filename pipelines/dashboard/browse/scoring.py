@@ -18,7 +18,6 @@ from curation.dataset.parts import NAME as PARTS
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.missing_captions import caption_command
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.statistics.caption_words import uncaptioned_clips
 from pipelines.catalog.statistics.funnel import corrected_clips
@@ -108,7 +107,7 @@ def _command(dataset: Dataset, decision: str | None, action: Action) -> list[str
     if action == "complete":
         return ["clipmill", "score", str(dataset)]
     if action == "unify":
-        return unifying_command(whole_scores(open_catalog(dataset)), str(dataset))
+        return unifying_command(open_catalog(dataset).now(), str(dataset))
     if decision is None:
         raise DatasetError("save these rules on the Decide page first")
     if action == "caption":

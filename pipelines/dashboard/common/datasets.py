@@ -19,12 +19,12 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, outdated
 from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import ClipsChanged, PartedScores
-from pipelines.catalog.queries.snapshot import Snapshot
-from pipelines.catalog.queries.stamps import table_files
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.part_tasks import ClipsChanged
+from pipelines.catalog.scores.snapshot import Snapshot
+from pipelines.catalog.scores.stamps import table_files
 from pipelines.catalog.statistics import distributions
 from pipelines.catalog.statistics import funnel as statistics
 from pipelines.catalog.tables.tasks import Show, showing
@@ -122,23 +122,17 @@ class OpenDataset:
     @property
     def snapshot(self) -> Snapshot:
         """The one that pages show, opened on first use. Raises DatasetError or SchemaError."""
-        return self._snapshot or self._advance()
+        return self._snapshot or self.refresh()
 
-    @property
-    def parts(self) -> PartedScores:
-        """The snapshot's clips, with every score surveyed. Raises DatasetError or SchemaError."""
-        return self.snapshot.parts
+    parts = snapshot
 
-    def refresh(self) -> PartedScores:
+    def refresh(self) -> Snapshot:
         """Go on to the dataset as it is now. Raises DatasetError or SchemaError."""
-        return self._advance().parts
-
-    def refresh_if_unreadable(self) -> PartedScores:
-        """Do that only if the snapshot's rows can no longer be read."""
-        return self.parts if self.snapshot.is_readable() else self.refresh()
-
-    def _advance(self) -> Snapshot:
         return despite_compaction(self._open_latest)
+
+    def refresh_if_unreadable(self) -> Snapshot:
+        """Do that only if the snapshot's rows can no longer be read."""
+        return self.snapshot if self.snapshot.is_readable() else self.refresh()
 
     def _open_latest(self) -> Snapshot:
         forget_listings()  # those that the pages share may be seconds old
@@ -150,10 +144,8 @@ class OpenDataset:
             if snapshot is None or began >= shared._next_look_at or not snapshot.is_readable():
                 snapshot = self.shown.now()
             if snapshot is not shared._snapshot:
-                scores = snapshot.parts
-                scores.read(score.name for score in scores.known)
-                statistics.intake_of(scores)  # now, while its files are there
-                if scores.sample_stride:
+                statistics.intake_of(snapshot.with_all_scores())  # now, while its files are there
+                if snapshot.sample_stride:
                     shared._next_look_at = began + _FOLLOWS_AFTER * (time.monotonic() - began)
         self._snapshot = shared._snapshot = snapshot
         return snapshot
@@ -180,7 +172,7 @@ class OpenDataset:
 
         There is none for a dataset that is counted as fast, or if more has changed than a sample can tell.
         """
-        scores = self.parts
+        scores = self.snapshot
         if scores.sample_stride is None or exact.outcome.all[0] != scores.clips:
             return None
         if _unsampled(rules.rules, rules.crop) != _unsampled(*_rules_of(exact.bounds)):
@@ -193,8 +185,8 @@ class OpenDataset:
         self, bounds: list[Bound], counted: estimates.Estimate, *, is_outdated: bool = False, is_estimate: bool = False
     ) -> WhatIf:
         result = counted.outcome
-        funnel = statistics.funnel(statistics.intake_of(self.parts), result, counted.trims)
-        shares = percent_beyond(self.parts, bounds, counted, is_estimate=is_estimate)
+        funnel = statistics.funnel(statistics.intake_of(self.snapshot), result, counted.trims)
+        shares = percent_beyond(self.snapshot, bounds, counted, is_estimate=is_estimate)
         filters, joint = statistics.filters(result, bounds), statistics.joint(result)
         return WhatIf(bounds, result, funnel, filters, joint, is_outdated, shares, is_estimate)
 
@@ -203,7 +195,7 @@ class OpenDataset:
 
         Raises RulesError; where clips are chosen by hand also DatasetError, see `_check_files`.
         """
-        found = bounds_of(self.parts, recorded) if recorded else decisions.resolve(self.parts, rules)
+        found = bounds_of(self.snapshot, recorded) if recorded else decisions.resolve(self.snapshot, rules)
         if any(bound.rule.score == BY_HAND.name for bound in found):
             self._check_files()  # which say where the chosen clips are
         return found
@@ -211,24 +203,24 @@ class OpenDataset:
     def score_summaries(self, bounds: Sequence[Bound], more: Sequence[str] = ()) -> dict[str, dict[str, Any]]:
         """`distributions.score_summaries` of all scores, on axes that do not move with the bounds;
         also of the plain columns that have a bound or are in `more`."""
-        return distributions.slider_summaries(self.parts, bounds, more)
+        return distributions.slider_summaries(self.snapshot, bounds, more)
 
     def statistics(self, bounds: Sequence[Bound]) -> dict[str, Any]:
         """Everything that a report would say."""
-        return statistics.statistics(self.parts, bounds)
+        return statistics.statistics(self.snapshot, bounds)
 
     def sources(self, bounds: Sequence[Bound], most: int) -> list[dict[str, Any]]:
         """The first sources, failed ones first, with what the bounds keep of each."""
-        return sources_of(self.parts, bounds, most)
+        return sources_of(self.snapshot, bounds, most)
 
     def rows(self, places: Iterable[int]) -> list[dict[str, Any]]:
-        """`Scores.rows`, without the embeddings. Raises DatasetError, see `_check_files`."""
+        """`Snapshot.rows`, without the embeddings. Raises DatasetError, see `_check_files`."""
         self._check_files()
         snapshot, wanted = self.snapshot, list(places)
         known: dict[int, dict[str, Any]] = snapshot.once("rows", dict)  # a page's images ask for them again
         rows = {place: row for place in wanted if (row := known.get(place))}
         if new := set(wanted) - rows.keys():
-            rows |= {row["place"]: row for row in snapshot.parts.rows(sorted(new), embeddings=False)}
+            rows |= {row["place"]: row for row in snapshot.rows(sorted(new), embeddings=False)}
             if len(known) + len(new) > _MOST_ROWS:
                 known.clear()
             known.update(rows)
@@ -244,11 +236,11 @@ class OpenDataset:
 
     def reasons_of(self, bounds: Sequence[Bound], rows: Sequence[dict[str, Any]]) -> list[list[str]]:
         """Why each of these rows (of `rows`) would be dropped; an empty list for one that is kept."""
-        return reasons.why(self.parts, reasons.reasons(self.parts, bounds), [row["place"] for row in rows])
+        return reasons.why(self.snapshot, reasons.reasons(self.snapshot, bounds), [row["place"] for row in rows])
 
     def some(self, bounds: Sequence[Bound], which: str, most: int) -> list[dict[str, Any]]:
         """Up to `most` rows, scattered over the dataset: `all`, `kept`, or those with the reason of that name."""
-        scores = self.parts
+        scores = self.snapshot
         judged = decisions.judge(scores, bounds)
         if which in ("all", "kept"):
             clips = judged.kept if which == "kept" else ClipSet.everything(scores.clips)
@@ -262,7 +254,7 @@ class OpenDataset:
 
     def around_each(self, bounds: Sequence[Bound], most: int) -> list[list[Side]]:
         """Return `around` for each of these bounds, whose clips are read together."""
-        scores = self.parts
+        scores = self.snapshot
         planned = [(number, *side) for number, bound in enumerate(bounds) for side in sides_of(scores, bound)]
         places = examples.nearest(scores, [beside for *_, beside in planned], most)
         rows = {row["place"]: row for row in self.rows({place for some in places for place in some})}
@@ -275,7 +267,7 @@ class OpenDataset:
         """Give the decision's rows (`pipelines.catalog.verdicts.decide.decided`) to a writer, and close it."""
         inputs = read_job_inputs(self.dataset.storage)
         try:
-            for batch in decisions.decided(self.parts, bounds, extra=extra):
+            for batch in decisions.decided(self.snapshot, bounds, extra=extra):
                 writer.write_batch(with_relative_sources(public_rows(batch), inputs))
         finally:
             writer.close()
@@ -304,7 +296,7 @@ class OpenDataset:
     def told(self, found: Found) -> list[dict[str, Any]]:
         """What is said of the clips that were found, see `pipelines.search.find.told`. Raises DatasetError."""
         self._check_files()
-        return self.snapshot.edits.refresh().overlay(told(self.parts, found.places))
+        return self.snapshot.edits.refresh().overlay(told(self.snapshot, found.places))
 
     def save_found(
         self, found: Found, name: str, clip_ids: Sequence[str] | None = None, shown: Rules | None = None
@@ -326,7 +318,7 @@ class OpenDataset:
 
     def ask_sources(self, sql: str, parameters: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         """Return the rows of a query over `sources`."""
-        return list(self.parts.con.execute(sql, list(parameters)).fetchall())
+        return list(self.snapshot.con.execute(sql, list(parameters)).fetchall())
 
     def stored(self, clip_id: str, place: int | None) -> dict[str, Any] | None:
         """Enough of a clip's row to serve its media."""
@@ -339,7 +331,7 @@ class OpenDataset:
             near = self.rows([place])
             if near and near[0]["clip_id"] == clip_id:
                 return near[0]
-        found = self.rows(places_of_ids(self.parts, [clip_id]).tolist())
+        found = self.rows(places_of_ids(self.snapshot, [clip_id]).tolist())
         return found[0] if found else None
 
 

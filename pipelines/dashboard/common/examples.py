@@ -18,11 +18,11 @@ def edges_html(
     data: OpenDataset, view: View, decision: Sequence[Bound], bounds: Sequence[Bound], link: str
 ) -> dict[str, str]:
     """By score, the few clips on both sides of a threshold that its card shows, for these bounds of a decision."""
-    edges, chosen, found = at_edges(data.parts, bounds), choices(decision), {}
+    edges, chosen, found = at_edges(data.snapshot, bounds), choices(decision), {}
     rows = {row["place"]: row for row in data.rows({place for edge in edges.values() for place, _ in edge})}
     for bound in bounds:
-        column, shown = judged_score(data.parts, bound.rule.score, bound.crop).column, []
-        compared = compared_column(data.parts, bound)
+        column, shown = judged_score(data.snapshot, bound.rule.score, bound.crop).column, []
+        compared = compared_column(data.snapshot, bound)
         for place, look in edges[bound.rule.score]:
             row = rows[place] | {"reasons": [], "look": look, "query": view.query()}
             row["choice"] = chosen.get(row["clip_id"], "")
@@ -38,7 +38,7 @@ def cards_clips_html(
     """Return `edges_html` for the cards that have a threshold, and for the others some clips that they drop."""
     found = edges_html(data, view, decision, [card.bound for card in cards if card.bound and card.has_threshold], link)
     others = {card.score.name: card.drops.reasons for card in cards if card.drops and not card.has_threshold}
-    places = with_reasons(data.parts, judge(data.parts, decision).outcome, list(others.values()), EXAMPLES)
+    places = with_reasons(data.snapshot, judge(data.snapshot, decision).outcome, list(others.values()), EXAMPLES)
     for name, some in zip(others, places, strict=True):
         found[name] = part("clips", dressed(data, decision, data.rows(some), view.query()), link)
     return found

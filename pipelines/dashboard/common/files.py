@@ -29,7 +29,7 @@ from curation.errors import CannotDecode
 from curation.rules.rules import Rules, RulesError
 from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.media import KeyFrame, clip_thumbnail
 from pipelines.catalog.verdicts.decide import TABLE
 from pipelines.catalog.words.display import Part, delivered_thumbnail, part_of
@@ -179,8 +179,8 @@ def routes(registry: Registry) -> APIRouter:
             raise HTTPException(400, str(error)) from None
         handle, path = tempfile.mkstemp(suffix=f".{kind}", prefix="clipmill-")
         os.close(handle)
-        shown = _downloaded(where.parts, view.rules)
-        whole = pa.schema([*TABLE, *map(where.parts.clip_schema.field, shown)], TABLE.metadata)
+        shown = _downloaded(where.snapshot, view.rules)
+        whole = pa.schema([*TABLE, *map(where.snapshot.clip_schema.field, shown)], TABLE.metadata)
         where.write_decided(bounds, shown, (_CsvWriter if kind == "csv" else pq.ParquetWriter)(path, whole))
         media_type = "text/csv; charset=utf-8" if kind == "csv" else "application/vnd.apache.parquet"
         name = f"{view.saved or 'decision'}.{kind}"
@@ -189,7 +189,7 @@ def routes(registry: Registry) -> APIRouter:
     return router
 
 
-def _downloaded(scores: Scores, rules: Rules) -> list[str]:
+def _downloaded(scores: Snapshot, rules: Rules) -> list[str]:
     """The columns of a download: where a clip is from, its scores, and the stored columns that have a rule."""
     ruled = [rule.score for rule in rules.rules if rule.score in scores.clip_schema.names and rule.score != "clip_id"]
     return list(dict.fromkeys(["source_uri", "start_s", "duration_s", *(each.column for each in scores.known), *ruled]))

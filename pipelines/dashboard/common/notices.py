@@ -84,7 +84,7 @@ def outdated_notice(data: OpenDataset, record: dict[str, Any] | None, link: str,
     """
     if record is None:
         return ""
-    scores = data.parts
+    scores = data.snapshot
     is_behind = record["clips"]["candidates"] != scores.clips
     if not is_behind and (is_judged or scores.sample_stride is None):
         is_behind = outdated(scores, bounds_of(scores, record), record)

@@ -148,14 +148,14 @@ def dressed(
     manual = [row for row in rows if row["clip_id"] in chosen]  # the others see the choices, which use up a budget
     whys = dataset.reasons_of(rules, manual) if manual else []
     unchosen = {row["clip_id"]: why for row, why in zip(manual, whys, strict=True)}
-    compared = next((compared_column(dataset.parts, bound) for bound in rules if bound.rule.score == badge), "")
+    compared = next((compared_column(dataset.snapshot, bound) for bound in rules if bound.rule.score == badge), "")
     found = []
     for row, why in zip(rows, dataset.reasons_of(bounds, rows), strict=True):
         why = unchosen.get(row["clip_id"], why)
-        value = row.get(judged_score(dataset.parts, badge, limit is not None).column) if badge else None
+        value = row.get(judged_score(dataset.snapshot, badge, limit is not None).column) if badge else None
         shown = formatting.score(value, compared) if value not in (None, []) else ""
         told = {"reasons": why, "look": look(why), "choice": chosen.get(row["clip_id"], "")}
-        told["why"] = reasons_words(why, dataset.parts.known)
+        told["why"] = reasons_words(why, dataset.snapshot.known)
         is_exported = not why or told["choice"] == "keep"
         told |= display.shown_with_outline(row, limit, exported=is_exported, masks=has_masks(bounds))
         found.append(row | told | {"query": query, "badge": shown})

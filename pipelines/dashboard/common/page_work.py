@@ -9,7 +9,7 @@ from typing import TypeVar, cast
 from nicegui import Client, app, run, ui
 
 from curation.storage.store_cache import as_listed
-from pipelines.catalog.rows.part_cache import exploring
+from pipelines.catalog.scores.part_cache import exploring
 from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.words import formatting
 

@@ -14,7 +14,7 @@ from curation.fetch.location import local_path
 from curation.rules.rules import RulesError
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.rows.part_cache import use_server_memory
+from pipelines.catalog.scores.part_cache import use_server_memory
 from pipelines.dashboard.common.datasets import OpenDataset
 
 _MOST_OPEN = 8  # datasets whose sums and samples are held in memory

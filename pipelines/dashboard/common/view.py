@@ -97,7 +97,7 @@ def read_view(dataset: OpenDataset, query: Mapping[str, str]) -> View:
     """
     show = query.get("show", "")
     if query.get("rules"):
-        return View(read_rules(query["rules"], dataset.parts.filterable), show=show)
+        return View(read_rules(query["rules"], dataset.snapshot.filterable), show=show)
     there = dataset.decisions()
     name = query.get("decision") or ("default" if "default" in there else there[0] if there else None)
     if name is None:
@@ -112,4 +112,4 @@ def search_in_browse(query: Mapping[str, str]) -> str:
 
 def view_of(dataset: OpenDataset, record: dict[str, Any], show: str) -> View:
     """The view of a saved decision."""
-    return View(parse_rules(record, scores=dataset.parts.filterable), record, show)
+    return View(parse_rules(record, scores=dataset.snapshot.filterable), record, show)

@@ -84,7 +84,7 @@ class BalancePage:
             self.per_source = self._field("Clips per source", self.asked.get("per_source"), "any")
             self.content = ui.switch("Balance content", value=self.asked.get("content", False), on_change=self._changed)
             self.clusters = self._field("Clusters", self.asked.get("clusters"), "auto")
-            labelled = [each for each in dataset.parts.filterable if each.kind == "label"]
+            labelled = [each for each in dataset.snapshot.filterable if each.kind == "label"]
             columns = [each.name for each in labelled if each.labels or is_joined(each) or each.name == by]
             self.by = ui.select(columns, label="Balance by", value=by if by in columns else None, clearable=True)
             self.by.on_value_change(self._changed).props("dense outlined stack-label").style("width: 200px")

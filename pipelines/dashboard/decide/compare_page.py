@@ -12,10 +12,10 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.diff import UNSAVED, diff
 from pipelines.catalog.decisions.files import read_decision, write_unsaved
 from pipelines.catalog.scores.clip_ids import places_of_ids
+from pipelines.catalog.statistics.filters import reason_color
 from pipelines.catalog.verdicts.reasons import crop_limit, has_masks
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import shown_with_outline
-from pipelines.catalog.words.filters import reason_color
 from pipelines.catalog.words.reasons import menu_words, reasons_words
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.notices import outdated_notice
@@ -78,7 +78,7 @@ class ComparePage:
         with TemporaryDirectory(prefix="clipmill-") as folder:
             unsaved = []
             if UNSAVED in (first, second):
-                unsaved = write_unsaved(self.data.parts, self.data.bounds(self.view.rules), folder)
+                unsaved = write_unsaved(self.data.snapshot, self.data.bounds(self.view.rules), folder)
             by_hand = self.view.by_hand.keep
             found = diff(self.data.dataset, first, second, most=_SHOWN, unsaved=unsaved, unsaved_by_hand=by_hand)
         facts = [
@@ -93,7 +93,7 @@ class ComparePage:
         for key, keeps, drops in (("only_first", first, second), ("only_second", second, first)):
             if found[key]:
                 rows = self._rows([clip for clip in found["clips"] if clip["kept_by"] == keeps], keeps)
-                words = menu_words(list(found["reasons"][key]), self.data.parts.known)
+                words = menu_words(list(found["reasons"][key]), self.data.snapshot.known)
                 counts = [
                     (words[reason], clips, reason_color(reason)) for reason, clips in found["reasons"][key].items()
                 ]
@@ -119,11 +119,11 @@ class ComparePage:
         why = {clip["clip_id"]: clip["reasons"] for clip in clips}
         if not why:
             return []
-        rows = self.data.rows(places_of_ids(self.data.parts, sorted(why)).tolist())
+        rows = self.data.rows(places_of_ids(self.data.snapshot, sorted(why)).tolist())
         link_query = self.view.query() if keeps == UNSAVED else f"decision={keeps}"
         limit, masks = self._repairs(keeps)
         rows = [row | shown_with_outline(row, limit, masks=masks) for row in rows]
-        known = self.data.parts.known
+        known = self.data.snapshot.known
         rows = [row | {"why": reasons_words(why[row["clip_id"]], known)} for row in rows]
         return [
             row | {"reasons": why[row["clip_id"]], "look": "dropped", "query": link_query, "badge": ""} for row in rows

@@ -20,11 +20,11 @@ from curation.rules.sampling_rules import BALANCE, SPLIT
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.decisions.given_rules import fitted, with_job_rules
+from pipelines.catalog.statistics.filters import filters_of, overlaps
 from pipelines.catalog.statistics.funnel import FORMATS
 from pipelines.catalog.verdicts.estimates import sample_of
 from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND
 from pipelines.catalog.words import formatting
-from pipelines.catalog.words.filters import filters_of, overlaps
 from pipelines.catalog.words.reasons import filter_words
 from pipelines.dashboard.common.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.common.examples import Examples, edges_html
@@ -69,7 +69,7 @@ class DecidePage:
         self._build()
 
     def _build(self) -> None:
-        scores = self.data.parts
+        scores = self.data.snapshot
         with ui.element("div").classes("top"):
             choices = {name: name for name in self.data.decisions()}
             self.saved = ui.select(choices, label="Decision", value=self.view.saved, on_change=self._load)
@@ -131,7 +131,7 @@ class DecidePage:
             self.clips = html().classes("choosing")
 
     def _filter_bar(self) -> None:
-        scores = self.data.parts
+        scores = self.data.snapshot
         with ui.element("div").classes("options filter-bar"):
             html("<h2>Filters</h2>").style("width: auto; flex: 1")
             columns = [each.name for each in scores.filterable if isinstance(each, Column)]
@@ -154,8 +154,8 @@ class DecidePage:
             return
         self.add.set_value(None)
         self.add.run_method("updateInputValue", "", True)
-        await background(self.data.parts.read, [name])
-        if not self.data.parts.measured[name].scored:
+        await background(self.data.snapshot.read, [name])
+        if not self.data.snapshot.measured[name].scored:
             ui.notify(f"no clip has a value in {name}", type="warning")
             return
         self._cards.bring_to_front(name)
@@ -163,8 +163,8 @@ class DecidePage:
 
     async def show_slider(self, name: str) -> None:
         """Put a score's card first and in sight, beside the clips around its threshold."""
-        if name in FORMATS and name in self.data.parts.by_name:  # these get a card only on request
-            await background(self.data.parts.read, [name])
+        if name in FORMATS and name in self.data.snapshot.by_name:  # these get a card only on request
+            await background(self.data.snapshot.read, [name])
             self._cards.add(name)
         if name in self.cards:
             self._cards.bring_to_front(name)
@@ -208,7 +208,7 @@ class DecidePage:
     async def _count(self) -> None:
         """Show the counts: of a large dataset first an estimate, and the exact ones once the handle rests."""
         view = self.view
-        last, is_large = self._counted, self.data.parts.sample_stride is not None
+        last, is_large = self._counted, self.data.snapshot.sample_stride is not None
         if is_large and last and not view.saved:
             estimate = await query(partial(self.data.estimate, view.rules, last), is_saved=False)
             if estimate is not None:
@@ -225,7 +225,7 @@ class DecidePage:
             self._cards.add(rule.score)
         if self._rearrange and view is self.view and not what.is_estimate:
             self._arrange(what)
-        if rest_s is not None or self.data.parts.sample_stride:  # else the bars follow at once
+        if rest_s is not None or self.data.snapshot.sample_stride:  # else the bars follow at once
             self._show(None)
         rests_at = time.monotonic() + (rest_s or 0)
         while not self._waiting and time.monotonic() < rests_at:
@@ -244,7 +244,7 @@ class DecidePage:
         self._link()
         for card, edge, clips in await self._query(self._edges):
             card.show_edge(edge, clips)
-        await background(sample_of, self.data.parts)  # before a handle moves
+        await background(sample_of, self.data.snapshot)  # before a handle moves
 
     def _arrange(self, what: WhatIf) -> None:
         """The reasons keep at least this height, and the cards their places, so that handles stay where they are."""
@@ -275,16 +275,16 @@ class DecidePage:
     def _unreadable(self) -> str:
         """What is wrong with the rules as they stand, such as bounds that have crossed; nothing, if nothing is."""
         try:
-            parse_rules(self.view.rules.as_data(), scores=self.data.parts.filterable)
+            parse_rules(self.view.rules.as_data(), scores=self.data.snapshot.filterable)
         except RulesError as error:
             return str(error)
         return ""
 
     def _show(self, summaries: dict[str, dict[str, Any]] | None) -> None:
         assert self.what is not None
-        filters = filters_of(self.what.outcome, self.data.parts.known)
+        filters = filters_of(self.what.outcome, self.data.snapshot.known)
         dropping = [each for each in filters if each.alone.clips]
-        rows = figures.funnel(self.what.funnel["steps"], self.data.parts.known, dropping)
+        rows = figures.funnel(self.what.funnel["steps"], self.data.snapshot.known, dropping)
         clips, _ = self.what.outcome.all
         seconds = {row["step"]: row["seconds"] for row in rows if row["kind"] == "level"}
         share = seconds["kept"] / seconds["sources"] if seconds["sources"] else None
@@ -325,7 +325,7 @@ class DecidePage:
 
     def _offer_clips(self) -> None:
         assert self.what is not None
-        known = self.data.parts.known
+        known = self.data.snapshot.known
         options = {"kept": f"Kept ({formatting.count(self.what.outcome.kept[0])})"}
         filters = filters_of(self.what.outcome, known)
         bounded = {bound.rule.score for bound in self.what.bounds if bound.low is not None or bound.high is not None}
@@ -415,10 +415,10 @@ class DecidePage:
 
     async def _take_preset(self, name: str) -> None:
         """Start from a preset's rules, as far as this dataset has the scores."""
-        rules, left_out = await background(fitted, name, self.data.parts)
+        rules, left_out = await background(fitted, name, self.data.snapshot)
         if left_out:
             ui.notify(f"left out, because no clip has the score: {', '.join(left_out)}", type="warning")
-        rules = await background(with_job_rules, name, rules, self.data.dataset, self.data.parts, lambda line: None)
+        rules = await background(with_job_rules, name, rules, self.data.dataset, self.data.snapshot, lambda line: None)
         staying = filter(None, map(self.view.rule, (BY_HAND.name, BALANCE, SPLIT)))
         self.view = reduce(View.with_rule, staying, View(rules, show=self.view.show))
         self._rearrange = True
@@ -430,7 +430,7 @@ class DecidePage:
     def ask_apply_again(self) -> None:
         """Offer to save the decision that the page shows under its own name, which applies it to the clips of now."""
         if self.view.saved:
-            ApplyDialog(self.view.saved, self.data.parts.clips, self._save)
+            ApplyDialog(self.view.saved, self.data.snapshot.clips, self._save)
 
     async def _save(self, name: str) -> bool:
         made = await save_decision(self.data, self.view.rules, name, self._began)

@@ -3,9 +3,9 @@
 import math
 from functools import partial
 
+from pipelines.catalog.scores.videos import videos_without_clips
+from pipelines.catalog.statistics.filters import dropping_filters
 from pipelines.catalog.verdicts.examples import with_reasons
-from pipelines.catalog.words.filters import dropping_filters
-from pipelines.catalog.words.reasons import videos_without_clips
 from pipelines.dashboard.browse.browser import Browser
 from pipelines.dashboard.browse.scoring import outstanding
 from pipelines.dashboard.common.datasets import OpenDataset, WhatIf
@@ -20,13 +20,13 @@ _macro = partial(macro, "dashboard/decide/overview")
 
 def reason_rows(data: OpenDataset, what: WhatIf) -> int:
     """How many rows of examples the reasons fill."""
-    return math.ceil(min(len(dropping_filters(what.outcome, data.parts.known)), _WITH_EXAMPLES) / _ACROSS)
+    return math.ceil(min(len(dropping_filters(what.outcome, data.snapshot.known)), _WITH_EXAMPLES) / _ACROSS)
 
 
 def reasons_html(data: OpenDataset, view: View, what: WhatIf, link: str) -> str:
     """The reasons, the most frequent first, each with a link to its clips in Browse. Raises DatasetError."""
-    found = dropping_filters(what.outcome, data.parts.known)
-    examples = with_reasons(data.parts, what.outcome, [each.reasons for each in found[:_WITH_EXAMPLES]], _EXAMPLES)
+    found = dropping_filters(what.outcome, data.snapshot.known)
+    examples = with_reasons(data.snapshot, what.outcome, [each.reasons for each in found[:_WITH_EXAMPLES]], _EXAMPLES)
     rows = data.rows(sorted({place for places in examples for place in places}))
     by_place = {row["place"]: row for row in dressed(data, what.bounds, rows, view.query())}
     return _macro("reasons", found, [[by_place[place] for place in places] for places in examples], link)
@@ -37,8 +37,8 @@ def losses_html(data: OpenDataset, what: WhatIf, link: str) -> str:
     seconds = {step["step"]: step["seconds"] for step in what.funnel["steps"]}
     sql = """SELECT source_id FROM sources WHERE status = 'ok' AND lost_short_s > 0
         ORDER BY lost_short_s DESC, source_id LIMIT 1"""
-    most_short = data.parts.lasting(sql, lambda: data.ask_sources(sql))
-    without_clips = videos_without_clips(data.parts)
+    most_short = data.snapshot.lasting(sql, lambda: data.ask_sources(sql))
+    without_clips = videos_without_clips(data.snapshot)
     return _macro("losses", seconds, most_short[0][0] if most_short else None, without_clips, link)
 
 

@@ -17,12 +17,12 @@ from curation.rules.matching import refused
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import Rule, Rules, parse_rule, write_share
 from curation.rules.sampling_rules import COPIES
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
+from pipelines.catalog.statistics.filters import Filter, dropping_filters
 from pipelines.catalog.verdicts.copies import was_compared
 from pipelines.catalog.verdicts.decide import as_compared, can_mask
 from pipelines.catalog.verdicts.reasons import Bound
 from pipelines.catalog.words import formatting
-from pipelines.catalog.words.filters import Filter, dropping_filters
 from pipelines.catalog.words.reasons import filter_words
 from pipelines.dashboard.common.datasets import WhatIf
 from pipelines.dashboard.common.page import figure, html, macro
@@ -43,7 +43,7 @@ class ScoreCard:
     def __init__(
         self,
         score: schema.Score,
-        scores: Scores,
+        scores: Snapshot,
         rule: Rule | None,
         changed: Callable[[Rule], Awaitable[None]],
         link: str = "",
@@ -319,7 +319,7 @@ class Fold:
 class FilterCards:
     """Cards change their places only in `arrange`, so that none moves under a handle that is being dragged."""
 
-    def __init__(self, scores: Scores, changed: Callable[[Rule], Awaitable[None]], link: str) -> None:
+    def __init__(self, scores: Snapshot, changed: Callable[[Rule], Awaitable[None]], link: str) -> None:
         self._scores, self._changed, self._link = scores, changed, link
         self.by_name: dict[str, ScoreCard] = {}
         self._front = ui.element("div").classes("cards wide")
@@ -364,7 +364,9 @@ class FilterCards:
 class Switches:
     """Each is shown only if the dataset has what it needs."""
 
-    def __init__(self, scores: Scores, rules: Callable[[], Rules], change: Callable[[Rules], Awaitable[None]]) -> None:
+    def __init__(
+        self, scores: Snapshot, rules: Callable[[], Rules], change: Callable[[Rules], Awaitable[None]]
+    ) -> None:
         """`rules` gives those that the page shows, and `change` shows others."""
         self._rules, self._change = rules, change
         self._crop = ui.switch("Auto crop", value=rules().crop, on_change=self._crop_changed).props("dense")

@@ -8,7 +8,7 @@ from nicegui import ui
 
 from curation.dataset.column_reader import SchemaError
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.scores.score_table import COSTS
+from pipelines.catalog.tables.sql import COSTS
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.page import background, html, part, section

@@ -14,10 +14,10 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.queries.preset_preview import Tier, tiers
 from pipelines.catalog.rows.parts import is_large
+from pipelines.catalog.statistics.filters import Count, Filter, filters_of, overlaps
 from pipelines.catalog.verdicts.decide import judge
 from pipelines.catalog.verdicts.reasons import Bound
 from pipelines.catalog.words import formatting
-from pipelines.catalog.words.filters import Count, Filter, filters_of, overlaps
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.examples import cards_clips_html
 from pipelines.dashboard.common.page import html, macro, section
@@ -64,26 +64,26 @@ def read_statistics(dataset: OpenDataset, view: View) -> Told:
     rules, is_preview = view.rules, False
     if view.recorded is None and not rules.rules and not dataset.decisions():
         with suppress(SpecError, RulesError):
-            rules = preview_rules(resolve(dataset.dataset.storage.uri, ()), dataset.parts)
+            rules = preview_rules(resolve(dataset.dataset.storage.uri, ()), dataset.snapshot)
             is_preview = bool(rules.rules)
     bounds = dataset.bounds(rules, view.recorded)
     usage = read_usage(dataset.dataset.storage)
     audit = Audit(dataset.snapshot.edits, view.saved).result() if view.saved else None
     found = dataset.statistics(bounds) | {"audit": audit}
-    outcome = judge(dataset.parts, bounds).outcome
-    filters = filters_of(outcome, dataset.parts.known)
+    outcome = judge(dataset.snapshot, bounds).outcome
+    filters = filters_of(outcome, dataset.snapshot.known)
     both = overlaps(outcome, [each for each in filters if each.alone.clips])
     disk = None if is_large(dataset.dataset) else disk_use(dataset.dataset.storage)
     sources = dataset.sources(bounds, SHOWN_SOURCES)
     found = with_all_cpu_time(found, dataset.dataset.storage)
-    its_tiers = [] if is_preview else tiers(dataset.dataset, dataset.parts)
+    its_tiers = [] if is_preview else tiers(dataset.dataset, dataset.snapshot)
     return Told(found, sources, usage, is_preview, filters, both, disk, bounds, dataset.decisions(), its_tiers)
 
 
 def show_statistics(dataset: OpenDataset, told: Told, view: View, base: str = "") -> ui.html:
     """Build the page, in a dashboard that is served below `base`. Returns the filters' cards, for `show_edges`."""
     link = _link(dataset, told, base)
-    front, others = cards_of(dataset.parts, told.bounds, told.found, told.filters, told.overlaps)
+    front, others = cards_of(dataset.snapshot, told.bounds, told.found, told.filters, told.overlaps)
     folds = [fold for fold in _folds(dataset, told, view, others, link) if fold.content.strip()]
 
     def choose(event: Any) -> None:
@@ -106,7 +106,7 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View, base: str = ""
 
 async def show_edges(dataset: OpenDataset, told: Told, cards: ui.html, view: View, base: str = "") -> None:
     """Add the clips on both sides of each threshold to the cards."""
-    front, _ = cards_of(dataset.parts, told.bounds, told.found, told.filters, told.overlaps)
+    front, _ = cards_of(dataset.snapshot, told.bounds, told.found, told.filters, told.overlaps)
     if link := _link(dataset, told, base):
         with suppress(DatasetError, SchemaError):  # a job has replaced the files; the numbers still hold
             work = partial(cards_clips_html, dataset, view, told.bounds, front, link)
@@ -125,12 +125,12 @@ def _overview(dataset: OpenDataset, told: Told, view: View, link: str) -> str:
     found = told.found
     dropping = [each for each in told.filters if each.alone.clips]
     rules = {bound.rule.score: bound.rule.as_data() for bound in told.bounds}
-    rows = figures.funnel(found["funnel"]["steps"], dataset.parts.known, dropping)
+    rows = figures.funnel(found["funnel"]["steps"], dataset.snapshot.known, dropping)
     about = "" if view.saved else "The rules in this link, which are not saved."
     if told.is_preview:
         about = "A preview of the job's filters so far, without those whose scores are not computed yet."
     facts = [
-        (f"of {formatting.clip_count(dataset.parts.clips)} kept", formatting.count(rows[-1]["clips"]), "kept"),
+        (f"of {formatting.clip_count(dataset.snapshot.clips)} kept", formatting.count(rows[-1]["clips"]), "kept"),
         (f"kept, of {formatting.clock(found['yield']['in_s'])}", formatting.clock(found["yield"]["kept_s"])),
         ("of the video kept", formatting.percent(found["yield"]["kept_share"])),
         ("was in clips before the filters", formatting.percent(found["yield"]["candidate_share"])),
@@ -139,7 +139,7 @@ def _overview(dataset: OpenDataset, told: Told, view: View, link: str) -> str:
 
 
 def _folds(dataset: OpenDataset, told: Told, view: View, others: list[Card], link: str) -> list[_Fold]:
-    found, clips = told.found, dataset.parts.clips
+    found, clips = told.found, dataset.snapshot.clips
     dropping = [each for each in told.filters if each.alone.clips]
     measured = [{"name": name, **summary} for name, summary in found["scores"].items()]
     numbers = section("quantiles", measured) + section("correlations", found, clips) + section("other", found, clips)

@@ -11,7 +11,7 @@ import duckdb
 from curation.dataset.job_inputs import JobInputs
 from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
 from curation.url_secrets import without_secrets
-from pipelines.catalog.scores.score_table import quote
+from pipelines.catalog.tables.sql import quote
 
 _TOTALS = "count(*), count(DISTINCT source_id), sum(round({} * 1e6)), min(source_id), max(source_id)"
 _TRIMMED_S = "coalesce(clean_end_s - clean_start_s, duration_s)"

@@ -20,10 +20,10 @@ from curation.errors import writing_scratch
 from curation.scorers.captions.scorer import ORIGINALS
 from curation.storage.storage import Storage
 from pipelines.catalog.decisions.files import DecisionPart
-from pipelines.catalog.queries.local_tables import join_edits
 from pipelines.catalog.rows.parts import ClipPart
-from pipelines.catalog.scores.score_table import connect, quote, view_clips
+from pipelines.catalog.scores.local_tables import join_edits
 from pipelines.catalog.statistics.flawed_captions import count_unrepaired
+from pipelines.catalog.tables.sql import connect, quote, view_clips
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.verdicts.split import COLUMN
 from pipelines.catalog.verdicts.stale import count_stale

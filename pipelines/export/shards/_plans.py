@@ -34,9 +34,9 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name, decision_parts, read_decision, splits_of
 from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.rows.parts import clip_parts, is_large
 from pipelines.catalog.scores.score_columns import nullable
+from pipelines.catalog.scores.stamps import readable
 from pipelines.catalog.statistics.flawed_captions import unrepaired_warning
 from pipelines.catalog.tables.tasks import over_parts, show_step
 from pipelines.catalog.transaction import open_for_reading

@@ -30,9 +30,9 @@ from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.statistics.filters import recorded_filters
 from pipelines.catalog.verdicts.split import SPLITS, TRAIN
 from pipelines.catalog.words import formatting
-from pipelines.catalog.words.filters import recorded_filters
 from pipelines.export.shards._contents import Contents, by_license, by_model, by_source_type, totals
 from pipelines.export.shards._kept_files import connected, exported_schema, rows_of
 from pipelines.export.shards.keys import recorded_keys

@@ -11,7 +11,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.scores.score_table import COSTS
+from pipelines.catalog.tables.sql import COSTS
 from pipelines.job.status.live import Progress
 from pipelines.report.usage import Usage
 from pipelines.store.commit import job_name

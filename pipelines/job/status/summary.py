@@ -19,11 +19,10 @@ from curation.scoring.column import NON_FINITE
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.queries.preset_preview import commands_for_preset
+from pipelines.catalog.statistics.filters import drops
 from pipelines.catalog.statistics.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
 from pipelines.catalog.verdicts.decide import judge
-from pipelines.catalog.words.filters import drops
 from pipelines.catalog.words.formatting import clip_count, clock, count
 from pipelines.catalog.words.reasons import no_clip_words
 from pipelines.spec import Spec
@@ -43,7 +42,7 @@ def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
     record = read_decision(dataset, decision)
     if not record["clips"]["dropped"]:
         return []
-    scores = whole_scores(open_catalog(dataset))
+    scores = open_catalog(dataset).now()
     found = drops(judge(scores, bounds_of(scores, record)).outcome, scores.known)
     dropped = record["clips"]["dropped"]
     overlap = " (a clip can have several reasons)" if sum(each.clips for each in found) > dropped else ""

@@ -17,7 +17,7 @@ from curation.errors import NOT_APPLICABLE
 from curation.fetch.member import file_name
 from curation.storage.arrow_memory import arrow_file
 from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
-from pipelines.catalog.scores.score_table import COSTS, LOSSES
+from pipelines.catalog.tables.sql import COSTS, LOSSES
 
 MOST_EXAMPLES = 3
 

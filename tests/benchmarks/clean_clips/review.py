@@ -77,7 +77,7 @@ class Review:
 
     def queue(self) -> Queue:
         now = self.clips.catalog.now()
-        queue = Queue(now.parts, now.edits, resolve(now.parts, with_changes(self.rules, self.choices)))
+        queue = Queue(now, now.edits, resolve(now, with_changes(self.rules, self.choices)))
         queue.clips = queue.clips._replace(waiting=queue.clips.waiting & ClipSet.of(self.labelled))
         return queue
 

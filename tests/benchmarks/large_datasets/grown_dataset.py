@@ -22,12 +22,12 @@ import pyarrow.compute as pc
 import yaml
 
 from curation.dataset.column_writer import BATCH_ROWS, write_batches
+from curation.dataset.large_columns import id_numbers
 from curation.dataset.schema import SCORES
 from curation.dataset.segment import media_file
 from curation.scorers.duplicates import signature
 from curation.scoring.finished_clip import FinishedClip
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.scores.clip_ids import id_numbers
 from pipelines.catalog.tables.files import file_name
 from pipelines.choices.review.marks import MarkCache, write_cache
 from pipelines.store.commit import table_layout

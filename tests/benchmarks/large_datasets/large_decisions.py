@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from pipelines.catalog.queries import parted_scores
 from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.scores import part_tasks, snapshot
 from pipelines.report.page import write_report
 from pipelines.selection.clips import Clips
 from tests.benchmarks.harness import new_parser, peak_gib, timed
@@ -45,7 +45,7 @@ def report(root: Path) -> None:
 
 
 def _timed(work: Callable[..., None], *arguments: Any) -> Cost:
-    in_tasks, run = [], parted_scores.run
+    in_tasks, run = [], part_tasks.run
 
     def task(*given: Any) -> Any:
         began = time.thread_time()
@@ -53,7 +53,7 @@ def _timed(work: Callable[..., None], *arguments: Any) -> Cost:
         in_tasks.append(time.thread_time() - began)
         return result
 
-    with timed() as cost, patch.object(parted_scores, "run", task):
+    with timed() as cost, patch.object(snapshot, "run", task):
         work(*arguments)
     return Cost(cost.wall_s, cost.cpu_s, cost.cpu_s - sum(in_tasks), peak_gib())
 

@@ -27,7 +27,6 @@ from curation.rules import presets
 from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.verdicts.copies import _best_first, _groups
 from pipelines.spec import parse_spec
 from pipelines.spec.changes import resolve
@@ -81,7 +80,7 @@ def make(videos: list[tuple[int, str]], folder: Path, copies: int, kinds: Iterat
 
 def ranked_rows(dataset: Dataset) -> list[Row]:
     """Return the clips with their `group` of copies, and their `rank` in it."""
-    scores = whole_scores(open_catalog(dataset), every_score=True)
+    scores = open_catalog(dataset).now().with_all_scores()
     rows = scores.rows(range(scores.clips))
     lengths = {source["source_id"]: source["duration_s"] for source in dataset.sources().to_pylist()}
     for row in rows:

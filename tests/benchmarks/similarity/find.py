@@ -24,9 +24,9 @@ from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.weights.registry import choose, name_of
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.search.find import Finder, Question, told
 from pipelines.search.index import FOLDER, update_index
 from pipelines.store.commit import ROWS_PER_FILE
@@ -93,7 +93,7 @@ def measure(dataset: Dataset, queries: int, exact: int, with_words: bool) -> Non
     timed("update the index", lambda: update_index(dataset))
     timed("and again, without a change", lambda: update_index(dataset))
     print(f"peak memory {harness.peak_gib():.2f} GiB")
-    scores = timed("open the clips", lambda: PartedScores(dataset, Edits(dataset)))
+    scores = timed("open the clips", lambda: Snapshot(dataset, Edits(dataset)))
     size = sum(dataset.storage.size(f"{FOLDER}/{name}") for name in dataset.storage.list(FOLDER))
     print(f"{scores.clips} clips; the index has {size / scores.clips:.1f} bytes a clip")
     finder = Finder(dataset, scores, print)

@@ -30,8 +30,8 @@ from curation.scorers.concepts.calibration import Phrases
 from curation.scorers.concepts.classifier import Classifier, Description, fit
 from curation.storage.storage import Storage
 from curation.weights.registry import Choice, choose, load, name_of
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.search import embedding_file, index, vectors
 from pipelines.search.vectors import Vectors, Wanted
 from tests.benchmarks.harness import new_parser
@@ -97,7 +97,7 @@ def in_threes(keys: np.ndarray) -> np.ndarray:
     return np.array(clips)
 
 
-def write_clips(storage: Storage, frames: np.ndarray, model: str) -> Scores:
+def write_clips(storage: Storage, frames: np.ndarray, model: str) -> Snapshot:
     """Write clips with these embeddings."""
     offsets = np.arange(len(frames) + 1, dtype=np.int32) * frames[0].size
     ids = [f"{number:032x}" for number in range(len(frames))]

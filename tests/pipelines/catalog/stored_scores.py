@@ -9,16 +9,16 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.scores.snapshot import Snapshot
 
 
-def open_scores(root: Path) -> PartedScores:
+def open_scores(root: Path) -> Snapshot:
     dataset = Dataset(root)
-    return PartedScores(dataset, Edits(dataset))
+    return Snapshot(dataset, Edits(dataset))
 
 
-def stored_scores(clips: pa.Table, sources: pa.Table | None = None) -> PartedScores:
+def stored_scores(clips: pa.Table, sources: pa.Table | None = None) -> Snapshot:
     """The clips in two files, so that answers must be added up. The files are deleted with the result."""
     root = Path(tempfile.mkdtemp(prefix="clipmill-scores-"))
     for name in ("clips", "sources"):

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from curation.dataset import schema
 from curation.rules.rules import RulesError, parse_rules
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.decide import TABLE, decided, resolve, summary
 from tests.any_data import ANY
 from tests.examples import examples
@@ -53,7 +53,7 @@ _RULES = st.fixed_dictionaries(
 )
 
 
-def table(clips: list[dict[str, Any]]) -> Scores:
+def table(clips: list[dict[str, Any]]) -> Snapshot:
     empty = dict.fromkeys(schema.CLIPS.names)
     rows = [
         empty | {"clip_id": f"c{number:03d}", "source_id": "s"} | clip for number, clip in enumerate([_SCORED, *clips])
@@ -61,7 +61,7 @@ def table(clips: list[dict[str, Any]]) -> Scores:
     return stored_scores(pa.Table.from_pylist(rows, schema.CLIPS))
 
 
-def kept(scores: Scores, rules: dict[str, Any]) -> set[str]:
+def kept(scores: Snapshot, rules: dict[str, Any]) -> set[str]:
     rows = pa.Table.from_batches(decided(scores, resolve(scores, parse_rules(rules))), TABLE).to_pylist()
     return {row["clip_id"] for row in rows if row["keep"]}
 

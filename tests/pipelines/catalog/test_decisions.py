@@ -15,7 +15,7 @@ from curation.dataset.column_reader import SchemaError
 from curation.rules import presets
 from curation.rules.rules import RulesError, parse_rules, read_share, write_share
 from pipelines.catalog.decisions.given_rules import fitted
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.statistics.funnel import funnel
 from pipelines.catalog.verdicts import reasons
 from pipelines.catalog.verdicts.decide import TABLE, decided, outcome, resolve, summary
@@ -34,13 +34,13 @@ def table(rows: list[dict[str, Any]]) -> pa.Table:
     return pa.Table.from_pylist(whole, schema.CLIPS)
 
 
-def motion(*values: float | None) -> Scores:
+def motion(*values: float | None) -> Snapshot:
     return stored_scores(
         table([{"motion_coarse": v, "motion_coarse_error": "x" if v is None else None} for v in values])
     )
 
 
-def kept(scores: Scores, rules: Any) -> list[int]:
+def kept(scores: Snapshot, rules: Any) -> list[int]:
     """The clips that the rules keep, by number."""
     rows = pa.Table.from_batches(decided(scores, resolve(scores, parse_rules(rules))), TABLE).to_pylist()
     assert len(rows) == scores.clips
@@ -48,7 +48,7 @@ def kept(scores: Scores, rules: Any) -> list[int]:
     return [int(row["clip_id"][1:]) for row in rows if row["keep"]]
 
 
-def why(scores: Scores, rules: Any) -> list[list[str]]:
+def why(scores: Snapshot, rules: Any) -> list[list[str]]:
     rows = pa.Table.from_batches(decided(scores, resolve(scores, parse_rules(rules))), TABLE).to_pylist()
     return [row["reasons"] for row in rows]
 

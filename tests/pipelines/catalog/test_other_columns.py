@@ -6,7 +6,7 @@ import pyarrow as pa
 import pytest
 
 from curation.dataset import schema
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.statistics import funnel as module
 from pipelines.catalog.statistics.funnel import other_columns
 from tests.pipelines.catalog.stored_scores import stored_scores
@@ -17,7 +17,7 @@ WIDE = WHOLE | {"crop_top": 0.1199, "crop_bottom": 0.8801}
 PILLARS = WHOLE | {"crop_left": 0.1302, "crop_right": 0.8699}
 
 
-def table(rows: list[dict[str, Any]]) -> Scores:
+def table(rows: list[dict[str, Any]]) -> Snapshot:
     common = {"source_id": "s", "duration_s": 1.0}
     whole = [common | {"clip_id": f"c{k}"} | row for k, row in enumerate(rows)]
     return stored_scores(pa.Table.from_pylist(whole, schema.CLIPS))

@@ -25,12 +25,12 @@ from pipelines.catalog.decisions import _parts
 from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.decisions.files import bounds_of, decision_parts, open_decision, read_decision, read_rows
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import PartedScores, whole_scores
-from pipelines.catalog.rows import part_cache, parts
+from pipelines.catalog.rows import parts
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.scores import by_part
+from pipelines.catalog.scores import part_cache, snapshot
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.statistics import distributions
 from pipelines.catalog.statistics import funnel as other_columns
 from pipelines.catalog.statistics.funnel import per_source, statistics
@@ -66,7 +66,7 @@ def large(tmp_path: Path) -> Iterator[Path]:
 def saved(root: Path | str) -> dict[str, Any]:
     """The decision `default`, and its statistics."""
     catalog = open_catalog(root)
-    record, scores = read_decision(catalog.dataset, "default"), whole_scores(catalog, every_score=True)
+    record, scores = read_decision(catalog.dataset, "default"), catalog.now().with_all_scores()
     bounds = bounds_of(scores, record)
     return {
         "record": record,
@@ -129,7 +129,7 @@ def test_corrections_choices_and_removals_give_the_same_in_parts(tmp_path: Path,
 
 @pytest.mark.parametrize("name", ["sharpness", "media_size", "text_area"])
 def test_every_rank_is_exact(large: Path, name: str) -> None:
-    parted = whole_scores(open_catalog(large))
+    parted = open_catalog(large).now()
     column = name + "|mean" * (parted.score(name).kind == "per_frame")
     values = np.concatenate(list(parted.map(PartScores.column, column, step="reading values")))
     expected = np.sort(values[~np.isnan(values)]).tolist()
@@ -150,14 +150,14 @@ def test_a_set_of_clips_is_joined_and_cut_at_any_row(pieces: list[list[bool]]) -
 def test_the_next_process_reads_the_sum_of_the_parts_surveys(large: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def surveyed() -> tuple[Any, ...]:
         part_cache._RESULTS.clear()
-        scores = PartedScores(Dataset(large), Edits(Dataset(large)))
+        scores = Snapshot(Dataset(large), Edits(Dataset(large)))
         scores.read(score.name for score in scores.known)
         provenances = [scores.provenance(score) for score in scores.known]
         return scores.measured, scores.labels, scores.sample, provenances, scores.ranked("sharpness").count
 
-    monkeypatch.setattr(by_part, "_SAMPLED_ABOVE", 1)
+    monkeypatch.setattr(snapshot, "_SAMPLED_ABOVE", 1)
     first = surveyed()
-    with patch.object(by_part, "survey_part", side_effect=AssertionError):
+    with patch.object(snapshot, "survey_part", side_effect=AssertionError):
         np.testing.assert_equal(surveyed(), first)
     max(large.glob("clips/*.parquet"), key=os.path.getsize).unlink()
     assert surveyed()[0] != first[0]
@@ -295,7 +295,7 @@ def test_at_every_moment_of_a_save_there_is_the_old_decision_or_the_new(large: P
 
 
 def test_files_that_change_during_a_decision_are_refused(large: Path) -> None:
-    scores = whole_scores(open_catalog(large))
+    scores = open_catalog(large).now()
     exchange_scores(large)
     with pytest.raises(DatasetError, match="changed while its clips were being read"):
         resolve(scores, parse_rules(FIXED))
@@ -346,16 +346,16 @@ def test_two_installs_keep_each_others_entries_until_one_is_unused_or_the_clips_
         return set((large / "cache/decisions").iterdir())
 
     with patch.object(part_cache, "_code", lambda: "other"):
-        PartedScores(Dataset(large), Edits(Dataset(large))).score("motion.coarse")
+        Snapshot(Dataset(large), Edits(Dataset(large))).score("motion.coarse")
     theirs = entries()
-    PartedScores(Dataset(large), Edits(Dataset(large))).score("motion.coarse")
+    Snapshot(Dataset(large), Edits(Dataset(large))).score("motion.coarse")
     assert len(entries()) == 2 * len(theirs) > 0
     min(large.glob("clips/*.parquet")).touch()
-    PartedScores(Dataset(large), Edits(Dataset(large)))
+    Snapshot(Dataset(large), Edits(Dataset(large)))
     assert 0 < len(entries() & theirs) < len(theirs)
     (note,) = large.glob("cache/installs/other-*")
     note.rename(note.with_name("other-2020-01-01"))
-    PartedScores(Dataset(large), Edits(Dataset(large)))
+    Snapshot(Dataset(large), Edits(Dataset(large)))
     assert entries()
     assert entries().isdisjoint(theirs)
 
@@ -388,7 +388,7 @@ def test_an_object_store_gives_the_same(large: Path) -> None:
     store, rules = Dataset(f"memory://{large}"), {name: forms[0] for name, forms in RULES.items()}
     for path in (path for path in large.rglob("*") if path.is_file()):
         store.storage.write(str(path.relative_to(large)), path.read_bytes())
-    assert isinstance(whole_scores(open_catalog(store)), PartedScores)
+    assert isinstance(open_catalog(store).now(), Snapshot)
     assert open_clips(store).decide(rules) == open_clips(large).decide(rules)
     assert saved(str(store)) == saved(large)
 

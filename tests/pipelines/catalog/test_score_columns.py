@@ -7,8 +7,8 @@ import pytest
 
 from curation.dataset import schema
 from curation.rules.rules import parse_rules
-from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.score_columns import ROWS, over_blocks, scattered
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.decide import outcome, resolve
 from tests.pipelines.catalog.stored_scores import stored_scores
 
@@ -36,11 +36,11 @@ def clips() -> pa.Table:
 
 
 @pytest.fixture(scope="module")
-def many(clips: pa.Table) -> Scores:
+def many(clips: pa.Table) -> Snapshot:
     return stored_scores(clips)
 
 
-def test_counts_over_many_blocks_are_what_duckdb_says(clips: pa.Table, many: Scores) -> None:
+def test_counts_over_many_blocks_are_what_duckdb_says(clips: pa.Table, many: Snapshot) -> None:
     rules = parse_rules({"motion.coarse": {"drop_lowest": "25%", "max": 1.5}, "camera": {"not_in": ["horizontal"]}})
     bounds = resolve(many, rules)
     motion = f"motion_coarse >= {bounds[0].low}::FLOAT AND motion_coarse <= 1.5::FLOAT"
@@ -55,7 +55,7 @@ def test_counts_over_many_blocks_are_what_duckdb_says(clips: pa.Table, many: Sco
 
 
 def test_more_reasons_than_a_table_has_bits_give_the_same_counts(
-    clips: pa.Table, many: Scores, monkeypatch: pytest.MonkeyPatch
+    clips: pa.Table, many: Snapshot, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bounds = resolve(many, parse_rules({"motion.coarse": {"min": 0.2, "max": 1.0}, "camera": {"in": ["static"]}}))
     dense = outcome(many, bounds)

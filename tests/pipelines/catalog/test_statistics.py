@@ -15,10 +15,10 @@ from curation.dataset import schema
 from curation.rules.rules import parse_rules
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.scores.by_part import Scores
-from pipelines.catalog.scores.score_table import connect
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.statistics.caption_words import caption_origins, captions
 from pipelines.catalog.statistics.funnel import PER_SOURCE, per_source, statistics
+from pipelines.catalog.tables.sql import connect
 from pipelines.catalog.verdicts.decide import decided, outcome, resolve
 from tests.examples import examples
 from tests.pipelines.catalog.stored_scores import open_scores, stored_scores
@@ -39,17 +39,17 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def scores(folder: Path) -> Scores:
+def scores(folder: Path) -> Snapshot:
     return open_scores(folder)
 
 
 @pytest.fixture(scope="module")
-def found(scores: Scores) -> dict[str, Any]:
+def found(scores: Snapshot) -> dict[str, Any]:
     return statistics(scores, resolve(scores, parse_rules(RULES)))
 
 
 @pytest.fixture(scope="module")
-def rows(folder: Path, scores: Scores) -> list[dict[str, Any]]:
+def rows(folder: Path, scores: Snapshot) -> list[dict[str, Any]]:
     """The clips with their reasons, joined without DuckDB."""
     reasons = pa.Table.from_batches(decided(scores, resolve(scores, parse_rules(RULES)))).to_pylist()
     by_id = {row["clip_id"]: row["reasons"] for row in reasons}
@@ -265,7 +265,7 @@ def test_whatever_the_clips_drops_and_kept_add_up(clips: list[Any], low: float, 
 
 
 def test_the_funnel_of_every_source_adds_up_to_the_whole(
-    scores: Scores, found: dict[str, Any], rows: list[dict[str, Any]]
+    scores: Snapshot, found: dict[str, Any], rows: list[dict[str, Any]]
 ) -> None:
     bounds = resolve(scores, parse_rules(RULES))
     sources = pa.Table.from_batches(per_source(scores, bounds), PER_SOURCE).to_pylist()

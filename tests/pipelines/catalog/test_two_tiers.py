@@ -166,7 +166,7 @@ def job(clips, **decision):
     spec = with_preset(parse_spec(data, "job"))
     measured = {"black", "motion.coarse", "aesthetic", "text_area", "short_side", "crop_loss", "height", AMONG}
     gaps = Gaps([name for name in spec.decision.rules if name not in measured])
-    return spec, job_rules(without_gaps(spec, gaps), clips.catalog.now().parts)
+    return spec, job_rules(without_gaps(spec, gaps), clips.catalog.now())
 
 
 @pytest.mark.parametrize(

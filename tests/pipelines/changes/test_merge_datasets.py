@@ -16,8 +16,8 @@ import clipmill
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.decisions.sets import read_set
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.rows.sets import read_set
 from pipelines.changes.join import join
 from pipelines.changes.merging.merge import Options, merge
 from pipelines.choices.writes import write_set

@@ -20,7 +20,6 @@ import clipmill
 from curation.clips.correction import MANUAL_CROP
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import read_decision, read_rows
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.statistics.funnel import statistics
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.changes.removal.prune import prune_clips
@@ -220,7 +219,7 @@ def test_audio_stays_in_sync_through_joins_and_a_trim(out, clips, ids):
     clips.trim_clip(ids[0], 0.3, 5.8)
     ((mp4, _, _),) = exported(out).values()
     assert shown(mp4)[0] == list(range(3, 58))
-    funnel = statistics(whole_scores(clips.catalog, every_score=True), [])["funnel"]
+    funnel = statistics(clips.catalog.now().with_all_scores(), [])["funnel"]
     assert [step["seconds"] for step in funnel["steps"] if step["step"] == "trimmed"] == [0.5]
     assert funnel["unaccounted_s"] == 0
     assert beeps_s(mp4) == pytest.approx(np.arange(5, 58, 5) / FPS - 0.3 + 0.045, abs=0.004)

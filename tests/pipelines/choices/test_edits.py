@@ -13,8 +13,8 @@ import clipmill
 from curation.dataset.column_reader import SchemaError
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.rows.journal import CAPTION, Edits, forget
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.choices import manual_edits
 from pipelines.export.shards.write import export
 from pipelines.search.find import Finder, Question
@@ -64,7 +64,7 @@ def test_an_edit_reaches_shards_exports_and_search_and_undo_restores_them(datase
     for kind in (None, "long"):
         export_for(dataset, Order("folder", caption=kind), str(tmp_path / "set"))
         assert next((tmp_path / "set").rglob(f"{first}.txt")).read_text().strip() == "A zebra."
-    scores = Snapshot(dataset).parts
+    scores = Snapshot(dataset)
     finder = Finder(dataset, scores)
     assert [row["clip_id"] for row in scores.rows(finder.find(Question("zebra"), 9).places)] == [first]
     assert len(finder.find(Question("animal"), 9).places) == 5
@@ -161,7 +161,7 @@ def test_rules_name_tags(dataset: Dataset) -> None:
 
 
 def test_manual_choices_add_up_and_keep_the_rules(dataset: Dataset) -> None:
-    ids, scores = list(originals(dataset)), Snapshot(dataset).parts
+    ids, scores = list(originals(dataset)), Snapshot(dataset)
     decide(dataset, {"height": {"min": 720}}, "default")
     manual_edits.choose(dataset, scores, "default", dict.fromkeys(ids[:3], "keep"))
     chosen = manual_edits.choose(dataset, scores, "default", {ids[0]: "drop", ids[1]: "", ids[3]: "keep"})

@@ -49,7 +49,7 @@ def ids(clips):
 
 def queue_of(clips):
     now = clips.catalog.now()
-    return Queue(now.parts, now.edits, bounds_of(now.parts, clips.decision().record))
+    return Queue(now, now.edits, bounds_of(now, clips.decision().record))
 
 
 @pytest.mark.long

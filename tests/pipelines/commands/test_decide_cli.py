@@ -20,8 +20,8 @@ from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions import files as decide_module
 from pipelines.catalog.decisions.diff import diff
-from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.scores.score_columns import gather
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts import decide as decisions
 from pipelines.commands.main import main
 from tests.pipelines.decisions import decide
@@ -157,7 +157,7 @@ def test_what_was_decided_can_be_read_back(root: Path) -> None:
     assert run("report", root, "--decision", "crossed").exit_code == 0
     for broken in (Rule("camera", labels=()), Rule("motion.coarse", min=1e300)):
         with pytest.raises(RulesError):
-            decide_module.write_decision(Dataset(root), Snapshot(Dataset(root)).parts, Rules((broken,)), "broken")
+            decide_module.write_decision(Dataset(root), Snapshot(Dataset(root)), Rules((broken,)), "broken")
     assert "broken" not in decide_module.names(Dataset(root))
 
 

@@ -10,8 +10,8 @@ from playwright.sync_api import Page, expect
 from curation.rules import presets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.statistics.filters import filter_color
 from pipelines.catalog.words import formatting
-from pipelines.catalog.words.filters import filter_color
 from tests.pipelines.dashboard.pages import kept_clips, settled
 
 

@@ -10,7 +10,7 @@ from starlette.testclient import TestClient
 from curation.rules.rules import parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.scores.by_part import Scores
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.files import routes
 from pipelines.dashboard.common.registry import Registry
@@ -56,8 +56,10 @@ def test_another_dataset_under_the_same_path_is_never_mixed_with_the_one_that_wa
 def test_rows_are_read_once_and_anew_when_the_dataset_has_changed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made, asked, read = make_dataset(tmp_path / "data", clips=12, media=False), [], Scores.rows
-    monkeypatch.setattr(Scores, "rows", lambda table, places, **how: asked.append(places) or read(table, places, **how))
+    made, asked, read = make_dataset(tmp_path / "data", clips=12, media=False), [], Snapshot.rows
+    monkeypatch.setattr(
+        Snapshot, "rows", lambda table, places, **how: asked.append(places) or read(table, places, **how)
+    )
     monkeypatch.setattr("pipelines.dashboard.common.datasets._MOST_ROWS", 4)
     opened = OpenDataset("data", Dataset(str(made)))
     first = opened.rows([3, 1, 99])
@@ -68,7 +70,7 @@ def test_rows_are_read_once_and_anew_when_the_dataset_has_changed(
     assert asked == [[1, 3, 99], [5], [6, 7, 8, 9]]
     exchange_scores(made)
     opened.refresh()
-    assert opened.rows([3]) == read(opened.parts, [3], embeddings=False) != [first[0] | {"place": 3}]
+    assert opened.rows([3]) == read(opened.snapshot, [3], embeddings=False) != [first[0] | {"place": 3}]
 
 
 def test_nothing_is_saved_into_a_dataset_that_is_gone(tmp_path: Path) -> None:

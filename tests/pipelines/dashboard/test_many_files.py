@@ -17,9 +17,8 @@ from playwright.sync_api import expect
 import clipmill
 from curation.rules.rules import parse_rules
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.queries import parted_scores
-from pipelines.catalog.rows.part_cache import exploring
-from pipelines.catalog.scores import by_part
+from pipelines.catalog.scores import part_tasks, snapshot
+from pipelines.catalog.scores.part_cache import exploring
 from pipelines.catalog.verdicts.estimates import sample_of
 from pipelines.dashboard.browse.routes import browse_routes
 from pipelines.dashboard.common.datasets import OpenDataset
@@ -109,14 +108,14 @@ def test_edits_and_saved_views_reach_the_clips_of_all_files(huge, browse):
 
 @pytest.mark.long
 def test_a_request_is_repeated_if_a_job_replaces_a_file_under_it(huge, browse, monkeypatch):
-    due, run = [], parted_scores.run
+    due, run = [], part_tasks.run
 
     def replacing(task, function):
         if due and task.file.name == "part-00000.parquet":
             os.utime(huge / "clips" / task.file.name, due.pop())
         return run(task, function)
 
-    monkeypatch.setattr(parted_scores, "run", replacing)
+    monkeypatch.setattr(snapshot, "run", replacing)
     due.append((1, 1))
     kept = get(f"{browse}/clips?verdict=kept")
     due.append((2, 2))
@@ -165,8 +164,8 @@ def test_a_long_query_shows_progress_holds_up_nobody_and_ends_when_its_page_leav
 @pytest.fixture
 def grown(tmp_path, monkeypatch):
     """A first run of 20,000 clips, and 30 additions of one clip each. One clip in eight is sampled."""
-    monkeypatch.setattr(by_part, "_SAMPLED_ABOVE", 1000)
-    monkeypatch.setattr(by_part, "_SAMPLE_CLIPS", 4000)
+    monkeypatch.setattr(snapshot, "_SAMPLED_ABOVE", 1000)
+    monkeypatch.setattr(snapshot, "_SAMPLE_CLIPS", 4000)
     write_dataset(tmp_path, 20_030)
     clips = pq.read_table(tmp_path / "clips/part-00000.parquet")
     pq.write_table(clips[:20_000], tmp_path / "clips/part-00000.parquet")
@@ -180,7 +179,7 @@ def test_a_dragged_threshold_is_estimated_from_a_uniform_sample_and_stores_nothi
         return parse_rules({"motion.coarse": {"min": low}, "camera": {"not_in": ["zooming"]}, **others})
 
     before = grown.what_if(rules(0.1))
-    places = sample_of(grown.parts).places
+    places = sample_of(grown.snapshot).places
     assert (places < 20_000).sum() == 2500
     assert (places >= 20_000).sum() < 15
     stored = grown.dataset.storage.stamps("cache/decisions")

@@ -15,7 +15,7 @@ from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.scores.score_table import connect
+from pipelines.catalog.tables.sql import connect
 from pipelines.errors import Refused
 from pipelines.inputs.contents import Contents
 from pipelines.inputs.sources import FOUND

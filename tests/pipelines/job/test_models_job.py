@@ -19,7 +19,7 @@ from curation.weights.compat import ensure_torchvision
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.given_rules import fitted
-from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.search.find import Finder, Question, told
 from pipelines.spec import Spec, parse_spec
 from pipelines.store.missing_scores import lacking, measures_of_tasks
@@ -139,10 +139,10 @@ def test_the_offline_profile_fills_every_column_that_it_has_a_model_for(
     assert all(row["flow_s"] > 0 and row["images_s"] > 0 and row["text_s"] > 0 for row in spent)
     kept = decide(dataset, {"near_duplicate": {"max": 0.93, "on_error": "keep"}}, "unlike")
     assert kept["clips"] == {"candidates": 4, "kept": 3, "dropped": 1}
-    _, left_out = fitted("paper", Snapshot(dataset).parts)
+    _, left_out = fitted("paper", Snapshot(dataset))
     assert left_out == ["aesthetic", "similarity"]  # NIQE is not what the paper means, and there are no captions
-    assert fitted("offline", Snapshot(dataset).parts)[1] == []
-    clips = Snapshot(dataset).parts
+    assert fitted("offline", Snapshot(dataset))[1] == []
+    clips = Snapshot(dataset)
     found = Finder(dataset, clips).find(Question("a young man with a bow tie"), 1)
     assert found.notes == []
     assert told(clips, found.places)[0]["clip_id"] == rows["c.mp4"]["clip_id"]
@@ -193,7 +193,7 @@ def test_the_paper_profile_runs_on_small_checkpoints(
     head = torch.load(tmp_path / "head.pth", weights_only=True)
     vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
     assert row["aesthetic"] == pytest.approx((vectors @ head["weight"].numpy().T + 1)[:, 0], abs=5e-3)
-    assert fitted("paper", Snapshot(dataset).parts)[1] == []
+    assert fitted("paper", Snapshot(dataset))[1] == []
     captions = [row[column] for column in CAPTION_COLUMNS.values()]
     assert any(captions)
     assert (tiny["caption_spatial_error"], tiny["embedding_error"]) == ("too_small", "too_small")

@@ -24,7 +24,7 @@ from curation.stored_clip import StoredClipStage
 from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision
-from pipelines.catalog.queries.snapshot import Snapshot
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.commands.main import main
 from pipelines.errors import Refused
 from pipelines.job.output import locked
@@ -210,7 +210,7 @@ def test_scores_of_another_model_are_measured_again_and_decisions_know(dataset: 
     assert sorted(here.stored) == sorted(measured)
     for clip_id, row in rows(dataset).items():  # `frozen` comes from the same frames, but was not asked for
         assert row == measured[clip_id] | {"frozen": 0.5}
-    scores = Snapshot(dataset).parts
+    scores = Snapshot(dataset)
     decisions = {name: read_decision(dataset, name) for name in ("default", "other")}
     stale = {name: outdated(scores, bounds_of(scores, each), each) for name, each in decisions.items()}
     assert stale == {"default": False, "other": True}

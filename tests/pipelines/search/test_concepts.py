@@ -142,7 +142,7 @@ def test_added_videos_get_the_concept_and_a_job_without_changes_rewrites_nothing
 def test_words_and_images_are_embedded_once_and_the_column_is_what_a_search_finds(out, videos, tmp_path, monkeypatch):
     Image.fromarray(film_frames("bigbuckbunny.mp4", 1)[0]).save(image := tmp_path / "no.png")
     clips = clipmill.open(out).concept("plain", "a car", progress=False).concept("cab", "a car", no=image)
-    found = Finder(Dataset(out), clips.catalog.now().parts).find(Question("a car"), 2).likeness
+    found = Finder(Dataset(out), clips.catalog.now()).find(Question("a car"), 2).likeness
     assert sorted(by_video(out, "plain").values(), reverse=True) == pytest.approx(found, abs=1e-4)
 
     monkeypatch.setattr(towers, "_load", None)

@@ -12,8 +12,8 @@ from PIL import Image
 from curation.rules.rules import RulesError
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.queries.snapshot import Snapshot
 from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.commands.main import main
 from pipelines.search.find import Finder, Found, Question, read_picture, told
 from tests.pipelines.decisions import decide
@@ -57,7 +57,7 @@ def root(tmp_path: Path) -> Path:
 @pytest.fixture
 def finder(root: Path, monkeypatch: pytest.MonkeyPatch) -> Finder:
     monkeypatch.setattr("pipelines.search.towers._load", lambda dataset, model: Towers())
-    return Finder(Dataset(root), Snapshot(Dataset(root)).parts)
+    return Finder(Dataset(root), Snapshot(Dataset(root)))
 
 
 def numbers(root: Path, found: Found) -> list[int]:
@@ -84,7 +84,7 @@ def test_what_only_one_frame_shows_is_found(tmp_path: Path, finder: Finder) -> N
         row |= {"embedding": np.concatenate(frames).tolist(), "embedding_model": "towers"}
 
     dataset = Dataset(make_dataset(tmp_path / "short", change=dog_at_the_end, media=False))
-    assert Finder(dataset, Snapshot(dataset).parts).find(Question("dog"), 9).matching().places == [5]
+    assert Finder(dataset, Snapshot(dataset)).find(Question("dog"), 9).matching().places == [5]
 
 
 def test_a_clip_or_a_picture_is_an_example(root: Path, finder: Finder, tmp_path: Path) -> None:
@@ -118,7 +118,7 @@ def test_a_photograph_is_read_upright_and_small_and_a_broken_one_is_said(tmp_pat
 
 
 def test_without_the_model_words_are_looked_for_in_captions_which_is_said(root: Path) -> None:
-    finder = Finder(Dataset(root), Snapshot(Dataset(root)).parts)
+    finder = Finder(Dataset(root), Snapshot(Dataset(root)))
     found = finder.find(Question("a dog running on the beach"), 3)
     assert numbers(root, found) == [7, 11, 3]
     assert found.notes == ["searched in captions: towers is not here (job.yaml names no model)"]
@@ -130,7 +130,7 @@ def test_without_the_model_words_are_looked_for_in_captions_which_is_said(root: 
 
 
 def test_a_small_dataset_gets_no_index(root: Path, finder: Finder) -> None:
-    table = Snapshot(Dataset(root)).parts
+    table = Snapshot(Dataset(root))
     found = Finder(Dataset(root), table).find(Question("dog on a beach"), 2)
     assert [row["caption_short"] for row in told(table, found.places)] == [CAPTIONS[7], CAPTIONS[11]]
     assert not (root / "cache/search").exists()

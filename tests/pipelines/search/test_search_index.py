@@ -17,10 +17,10 @@ from curation.dataset.segment import parquet_bytes, parquet_options
 from curation.scorers.concepts.calibration import unit
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.queries.parted_scores import PartedScores
 from pipelines.catalog.rows.corrected_rows import JOINED
 from pipelines.catalog.rows.journal import CROP, FOOTAGE, Edits
 from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.commands.main import main
 from pipelines.search import embedding_file, index, vectors
 from pipelines.search.embedding_file import EmbeddingFile
@@ -82,8 +82,8 @@ def root(made, tmp_path):
     return shutil.copytree(made, tmp_path / "out")
 
 
-def scores_of(root) -> PartedScores:
-    return PartedScores(Dataset(root), Edits(Dataset(root)))
+def scores_of(root) -> Snapshot:
+    return Snapshot(Dataset(root), Edits(Dataset(root)))
 
 
 def finder_of(root, say=print) -> Finder:

@@ -19,11 +19,11 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.decisions.files import decision_parts, read_rows
 from pipelines.catalog.queries import clip_list
-from pipelines.catalog.queries.parted_scores import PartedScores
-from pipelines.catalog.rows import part_cache
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart
+from pipelines.catalog.scores import part_cache
 from pipelines.catalog.scores.clip_set import ClipSet
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.tasks import showing
 from pipelines.catalog.verdicts.decide import judge, resolve
 from tests.pipelines.catalog.awkward import awkward_dataset
@@ -124,7 +124,7 @@ def columns_read(work):
 
 def test_a_moved_threshold_reads_only_its_own_score_also_in_another_process(clips):
     def kept(low):
-        scores = PartedScores(clips.dataset, Edits(clips.dataset))
+        scores = Snapshot(clips.dataset, Edits(clips.dataset))
         return judge(scores, resolve(scores, parse_rules(FIXED | {"motion.coarse": {"min": low}}))).kept
 
     clips.decide(FIXED)
@@ -145,7 +145,7 @@ def test_dropping_the_first_clip_manually_writes_one_file_of_the_decision(clips)
 
 
 def test_an_ended_query_leaves_nothing_half_counted_and_threads_agree(clips):
-    scores, rules = clips.catalog.now().parts, {"motion.coarse": {"drop_lowest": "25%"}, "balance": {"per_source": 2}}
+    scores, rules = clips.catalog.now(), {"motion.coarse": {"drop_lowest": "25%"}, "balance": {"per_source": 2}}
 
     def stop(step, done, parts):
         if done == 2:

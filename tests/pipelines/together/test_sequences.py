@@ -35,8 +35,8 @@ from model.data.held import list_held
 from model.data.shards import member_of, open_shard
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.sets import stored_sets
 from pipelines.catalog.rows.journal import Edits
+from pipelines.catalog.rows.sets import stored_sets
 from pipelines.changes.join import join
 from pipelines.changes.merging.merge import Options, merge
 from pipelines.changes.removal.prune import prune_clips

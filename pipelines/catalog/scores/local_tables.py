@@ -16,10 +16,10 @@ from curation.dataset.column_writer import write_batches
 from curation.dataset.footers import read_footer
 from curation.dataset.migrations import with_free_names
 from pipelines.catalog.dataset import NEXT, Dataset
-from pipelines.catalog.queries.stamps import readable
 from pipelines.catalog.rows.parts import ClipPart
-from pipelines.catalog.scores.score_table import connect, view_clips
+from pipelines.catalog.scores.stamps import readable
 from pipelines.catalog.tables.spill import local_file
+from pipelines.catalog.tables.sql import connect, view_clips
 
 _COPIES: dict[tuple[int, str], deque[tempfile.TemporaryDirectory[str]]] = {}
 """By process and dataset, the folders of its latest snapshots. They outlast these, because a connection can."""

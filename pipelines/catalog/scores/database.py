@@ -7,7 +7,6 @@ import threading
 import uuid
 import weakref
 from collections.abc import Iterator
-from contextlib import contextmanager
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -17,9 +16,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.queries.stamps import readable
-from pipelines.catalog.scores.score_table import open_sources, read_parquet
+from pipelines.catalog.scores.stamps import readable
 from pipelines.catalog.tables.spill import current_source_files, spilling
+from pipelines.catalog.tables.sql import open_sources, read_parquet
 
 
 class _Spilled:
@@ -60,11 +59,9 @@ class Database:
                 self._by_thread[thread] = self._by_thread[None].cursor()
             return self._by_thread[thread]
 
-    @contextmanager
-    def on_disk(self, relation: str, tables: Iterator[pa.Table], call: str) -> Iterator[None]:
-        """Give the calling thread this relation through a file. The next block with the same `call` reuses the file."""
+    def on_disk(self, relation: str, tables: Iterator[pa.Table], call: str) -> None:
+        """Give the calling thread this relation through a file. The next one with the same `call` reuses the file."""
         spilled = self._spilled.get(relation)
         if spilled is None or spilled.call != call:
             spilled = self._spilled[relation] = _Spilled(self._folder.name, call, tables)
         self.connection().execute(f"CREATE OR REPLACE TEMP VIEW {relation} AS FROM {read_parquet([str(spilled.path)])}")
-        yield
