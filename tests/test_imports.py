@@ -62,7 +62,7 @@ KNOWS = {
 }
 """Packages that a package may import."""
 TABLES = {"curation.weights.implementations", "pipelines.commands.main", "pipelines.commands._doctor"}
-TABLES |= {"curation.weights._audio_models", "curation.weights._caption_models", "pipelines"}
+TABLES |= {"curation.weights._language_models", "pipelines"}
 TABLES |= {"model.training.family"}
 """Tables of models, families, commands, checks and hooks. Their entries may be anywhere."""
 PROGRAMS = {"pipelines.commands.main", "model.commands.trial", "model.commands.for_service"}

@@ -10,7 +10,7 @@ from uuid import uuid4
 from curation.clips.delivery import Delivery
 from curation.clips.mp4 import plain_copy
 from curation.errors import CannotDecode
-from curation.lists.quantities import write_bytes
+from curation.lists.numbers import write_bytes
 from curation.machine import workers_in_memory
 from workers import watchdog
 from workers.child import Child

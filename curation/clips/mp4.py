@@ -3,10 +3,12 @@
 These functions read what `curation.clips.mux` writes: one video track, and no fragments.
 """
 
+import os
 import struct
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
+from pathlib import Path
 from typing import NamedTuple
 
 from curation.video.bitstream import nal_units
@@ -142,3 +144,19 @@ class _VideoTrack:
 
     def _children(self, start: int, end: int) -> dict[bytes, Mp4Box]:
         return {box.kind: box for box in boxes(self._data, start, end)}
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The mark at the end of each file that `clipmill clip` writes, which tells these clips from source videos.
+
+MARK = struct.pack(">I", 16) + b"free" + b"clipmill"
+"""An empty MP4 box, which players skip."""
+
+
+def has_mark(path: str | Path) -> bool:
+    try:
+        with open(path, "rb") as file:
+            file.seek(-len(MARK), os.SEEK_END)
+            return file.read() == MARK
+    except OSError:
+        return False

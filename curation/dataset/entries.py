@@ -16,7 +16,7 @@ from curation.fetch.content_credentials import SOURCE_TYPE, UNKNOWN, combined_ty
 from curation.fetch.entry import Entry, Span
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.lists.numbers import Mark, number_of
-from curation.lists.plain_text import without_controls
+from curation.lists.text import without_controls
 from curation.url_secrets import map_texts, without_passwords
 
 CAPTION = "caption_source"

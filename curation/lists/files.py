@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import IO, Any, cast
 
-from curation.lists.encodings import encoding_of, is_unicode
+from curation.lists.text import encoding_of, is_unicode
 
 _JSON = ("json", "jsonl", "ndjson")
 _PLAYLISTS = ("m3u", "m3u8")

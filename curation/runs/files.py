@@ -1,10 +1,18 @@
-"""The names of these files, below the folder of a stage."""
+"""The files of a training run that others than the trainer read."""
 
 import hashlib
+import json
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import Any, NamedTuple
 
 from curation.storage.storage import Storage
+from curation.stored_records import DamagedRecord, NewerFormat, parse_record
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The names of these files, below the folder of a stage.
 
 METRICS = "metrics.jsonl"
 CURVES = "curves.parquet"
@@ -90,3 +98,104 @@ def caption_files_of(storage: Storage, clip_ids: Collection[str]) -> list[str]:
 def _hash(clip: str) -> str:
     """A key may be long, or name folders of its shard."""
     return hashlib.sha256(clip.encode(errors="surrogateescape")).hexdigest()[:16]
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The folder of a sample that was asked for on a run's page. The service writes the order, and a worker the videos.
+
+ORDER = "sample.json"
+IMAGE = "image"
+TRAINED, START = "trained.mp4", "start.mp4"
+PROGRESS = "progress.txt"
+"""It says what the worker does, and is written again for as long as a network computes."""
+NO_START = "no-start.txt"
+"""It says why the starting model has made no video."""
+
+
+def step_video(step: int) -> str:
+    """Return the name of a saved step's video."""
+    return f"step-{step}.mp4"
+
+
+@dataclass(frozen=True)
+class SampleOrder:
+    """What to sample. The videos start from the file `IMAGE`, if that is there.
+
+    Attributes:
+        output: of the run.
+        stage: its number, from 1.
+        step: up to which the stage had been trained when the sample was asked for.
+        steps: the saved steps that each make a `step_video`. Without any, the stage's result makes `TRAINED`.
+    """
+
+    output: str
+    stage: int
+    stage_name: str
+    step: int
+    seed: int
+    prompt: str | None = None
+    steps: list[int] = field(default_factory=list)
+
+    def write(self, folder: Storage) -> None:
+        folder.write(ORDER, json.dumps(asdict(self), indent=1).encode())
+
+    @classmethod
+    def read(cls, folder: Storage) -> "SampleOrder":
+        """Raises OSError."""
+        return parse_record(cls, folder.read(ORDER), folder.url(ORDER))
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The validation videos of a stage, whose folder is `storage`. All functions raise OSError.
+
+VIDEO_NAME = re.compile(r"step-(?P<step>\d+)-(?P<clip>[^/]*)-(?P<place>\d+)\.mp4")
+_ANY_FILE = re.compile(r"\.?step-\d+-(?P<clip>[^/]*)-\d+\.(mp4|json|png)(\.\w+)?")
+_NAMED_CHARACTERS = 24  # the end of a clip's key that is in a file's name
+
+
+class Video(NamedTuple):
+    """`prompt` is None for a task without one, and before 0.9. `is_beside_clip`: the left half is the real clip."""
+
+    file: str
+    clip: str
+    prompt: str | None
+    is_beside_clip: bool
+    seed: int | None = None
+
+
+def files_by_step(storage: Storage) -> dict[int, list[re.Match[str]]]:
+    """Return the parsed names of each step's videos, in the same order at every step. Each rank makes at least one."""
+    matches = filter(None, map(VIDEO_NAME.fullmatch, storage.names(SAMPLES)))
+    found: dict[int, list[re.Match[str]]] = {}
+    for match in sorted(matches, key=lambda match: int(match["place"])):
+        found.setdefault(int(match["step"]), []).append(match)
+    return found
+
+
+def read_videos(storage: Storage, files: Sequence[re.Match[str]]) -> list[Video]:
+    """Return what is recorded beside these videos."""
+    found = []
+    for match in files:
+        about: dict[str, Any] = {}
+        name = f"{SAMPLES}/{match[0].removesuffix('.mp4')}.json"
+        with suppress(FileNotFoundError, DamagedRecord, NewerFormat):  # it is only shown
+            about = parse_record(dict, storage.read(name), storage.url(name))
+        clip = str(about.get("clip", match["clip"]))
+        found.append(Video(match[0], clip, about.get("prompt"), about.get("is_beside_clip", False), about.get("seed")))
+    return found
+
+
+def files_showing(storage: Storage, clip_ids: Collection[str]) -> list[str]:
+    """Return the videos that were sampled for these clips, their prompts, and what a killed writer has left of them."""
+    ends = {clip_id[-_NAMED_CHARACTERS:] for clip_id in clip_ids}
+    matches = filter(None, map(_ANY_FILE.fullmatch, storage.names(SAMPLES)))
+    return sorted(f"{SAMPLES}/{match[0]}" for match in matches if match["clip"] in ends)
+
+
+def delete_files_showing(storage: Storage, clip_ids: Collection[str]) -> None:
+    """Delete the `files_showing` these clips."""
+    for name in files_showing(storage, clip_ids):
+        if name.endswith((".mp4", ".json", ".png")):
+            storage.remove(name)
+        else:
+            storage.remove_tree(name)

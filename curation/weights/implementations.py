@@ -9,10 +9,6 @@ from dataclasses import replace
 
 from curation.weights import packaged
 from curation.weights import published as _published
-from curation.weights._audio_models import AUDIO_MODELS
-from curation.weights._caption_models import CAPTION_MODELS
-from curation.weights._caption_models import LOCAL_CAPTIONER as LOCAL_CAPTIONER
-from curation.weights._caption_models import VLM_FILES as VLM_FILES
 from curation.weights._implementation import (
     CLIP_B32,
     CLIP_FILES,
@@ -22,6 +18,9 @@ from curation.weights._implementation import (
     Implementation,
 )
 from curation.weights._implementation import Weights as Weights
+from curation.weights._language_models import AUDIO_MODELS, CAPTION_MODELS
+from curation.weights._language_models import LOCAL_CAPTIONER as LOCAL_CAPTIONER
+from curation.weights._language_models import VLM_FILES as VLM_FILES
 from curation.weights.remote import HubWeights, UrlWeights
 
 ROLES: dict[str, str] = {

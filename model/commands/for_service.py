@@ -224,7 +224,7 @@ def _needs(config: TrainConfig, stage: StageConfig, buckets: Sequence[Bucket], w
     """Return the bytes that the smallest layout needs, or nothing unless the run starts from a whole model."""
     from model.training.family import family_class
     from model.training.step.layout import H100_TFLOPS, Hardware, choose_layout
-    from model.training.tools.resources import disk_bytes, host_bytes
+    from model.training.tools.validate import disk_bytes, host_bytes
 
     if config.model.autoencoder != "from start":
         return {}

@@ -147,7 +147,7 @@ def orbit(shared: SharedOptions, image: Path, **given: Any) -> None:
     \b
       clipmill sample orbit --model DIR --image chair.png --elevation 10 -o views
     """
-    from model.tasks.orbit import Orbit
+    from model.tasks.image_to_video import Orbit
 
     run = Run(shared, "orbit", given["frames"], inputs=[image])
     task, picture = Orbit(run.model), run.read_image(image)

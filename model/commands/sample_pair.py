@@ -13,8 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from curation.cluster.connection import cluster
-from curation.runs.files import step_folder
-from curation.runs.sample_files import IMAGE, NO_START, PROGRESS, START, TRAINED, SampleOrder, step_video
+from curation.runs.files import IMAGE, NO_START, PROGRESS, START, TRAINED, SampleOrder, step_folder, step_video
 from curation.storage.storage import Storage
 
 if TYPE_CHECKING:

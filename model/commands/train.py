@@ -425,7 +425,7 @@ def precompute_command(config: str, stage_name: str | None, output: str) -> None
 def export_command(config: str, stage_name: str | None, step: int | None, output: str, best: bool = False) -> None:
     """Write a checkpoint as a model directory (or LoRA), during or after training."""
     from model.training.run_file.config_file import load_config
-    from model.training.tools.on_demand import export_checkpoint
+    from model.training.tools.trained_models import export_checkpoint
 
     if best and step is not None:
         raise click.UsageError("give --best or --step, not both")

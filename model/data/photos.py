@@ -17,7 +17,7 @@ from typing import Any
 import pyarrow as pa
 
 from curation.fetch.signature import is_animated_webp
-from curation.lists.encodings import encoding_of
+from curation.lists.text import encoding_of
 from curation.plural import plural
 from curation.storage.storage import REQUESTS_AT_ONCE
 from model.data.decode import CannotRead, upright_size

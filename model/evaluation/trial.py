@@ -47,7 +47,7 @@ from model.evaluation.fvd import frechet_distance, gather
 from model.evaluation.i3d import load_i3d
 from model.evaluation.likeness import psnr
 from model.evaluation.videos import find_videos, first_frames
-from model.families.svd.sampling import sample_like
+from model.families.svd.family import sample_like
 from model.families.svd.starting_point import starting_point
 from model.tasks.sampling import SamplingOptions
 from model.tasks.video_model import VideoModel

@@ -14,7 +14,7 @@ from torch import Tensor
 from model._device import to_device
 from model.conditioning.conditioning import Conditioning, Scalars, vector_ids
 from model.errors import ModelDirectoryError
-from model.tasks.interpolation_mask import MaskEmbedding, ends_given
+from model.tasks.parts import MaskEmbedding, ends_given
 from model.tasks.sampling import (
     Progress,
     SamplingOptions,

@@ -37,8 +37,7 @@ from model.network.unet_config import UNetConfig
 from model.network.weight_files import compare_keys, fit, listing, read_weights, write_weights
 from model.permissions import follow_umask
 from model.tasks.description import FILE, ModelDescription, how_to_download, published_image_to_video
-from model.tasks.interpolation_mask import MaskEmbedding
-from model.tasks.parts import ModelParts
+from model.tasks.parts import MaskEmbedding, ModelParts
 
 WEIGHTS = "model.safetensors"
 _WORDS_FILE = "words.json"

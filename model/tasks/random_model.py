@@ -18,7 +18,7 @@ from model.conditioning.text import OpenClipTextEncoder
 from model.network.unet import VideoUNet
 from model.network.unet_config import UNetConfig
 from model.tasks.description import TASKS, ModelDescription
-from model.tasks.interpolation_mask import MaskEmbedding
+from model.tasks.parts import MaskEmbedding
 from model.tasks.video_model import VideoModel
 
 FRAMES = {"text_to_video": 14, "image_to_video": 14, "interpolation": 5, "orbit": 21}

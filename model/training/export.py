@@ -36,7 +36,7 @@ from model.training.family import VALIDATION_SEED
 from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import EARLIER_VERSIONS, VERSIONS
-from model.training.step.ema import whole
+from model.training.step.optimizers import whole
 
 log = logging.getLogger("clipmill.train")
 _DATA = "training_data.json"

@@ -22,11 +22,10 @@ from model.data.sample import TrainingSample
 from model.training._adapters import add_adapters, shrink_frozen
 from model.training._groups import Ranks, on_first_rank
 from model.training._output import Folder
-from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.checkpoint import Checkpointer, SaveSchedule
 from model.training.checkpoints.manifest import TIMED, CheckpointProblem, Manifest, compare_settings, losses_by_step
 from model.training.checkpoints.model_files import WEIGHTS
 from model.training.checkpoints.results import origin_settings
-from model.training.checkpoints.schedule import SaveSchedule
 from model.training.family import as_family
 from model.training.launch.attempt import Attempt
 from model.training.launch.failures import (
@@ -48,11 +47,9 @@ from model.training.stage_data.feed import Feed
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.step.bad_updates import BadUpdates, name_suspects, suspect_samples, write_suspects
-from model.training.step.ema import Ema
-from model.training.step.exchange import Exchange
-from model.training.step.gradients import Gradients
+from model.training.step.gradients import Exchange, Gradients
 from model.training.step.layout import Layout
-from model.training.step.optimizers import ExactAdamW, Muon, ShardedAdamW
+from model.training.step.optimizers import Ema, ExactAdamW, Muon, ShardedAdamW
 from model.training.step.passes import Passes
 from model.training.step.sharding import device_mesh, parallelize, reshards
 

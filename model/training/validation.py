@@ -29,8 +29,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from curation.dataset.trigger_word import model_text
-from curation.runs.files import SAMPLES, step_folder
-from curation.runs.videos import delete_files_showing
+from curation.runs.files import SAMPLES, delete_files_showing, step_folder
 from curation.storage.storage import Storage
 from model.data._splits import held_out_folders
 from model.data.buckets import nearest_size

@@ -13,14 +13,14 @@ import click
 from curation.clips.check import failure_of
 from curation.clips.clip import MODES, ClipFailure, EncodedClip, Mode
 from curation.clips.cut import cut_clips
-from curation.clips.mark import MARK, has_mark
+from curation.clips.mp4 import MARK, has_mark
 from curation.clips.plan import Plan, plan
 from curation.clips.spans import damage_as_cuts
 from curation.cuts import detector
 from curation.cuts.cut import CutDetector
 from curation.errors import CannotDecode
 from curation.fetch.path_option import LocalPath
-from curation.lists.quantities import seconds
+from curation.lists.numbers import seconds
 from curation.plural import plural
 from curation.source import MOTION_FPS, damage_in
 from curation.video.combing import CombWatch

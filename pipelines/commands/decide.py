@@ -16,7 +16,7 @@ from curation.dataset.column_reader import SchemaError
 from curation.dataset.parts import partial_notice
 from curation.dataset.schema import BY_HAND, Score
 from curation.fetch.path_option import LocalPath
-from curation.lists.quantities import size_bytes
+from curation.lists.numbers import size_bytes
 from curation.rules import presets
 from curation.rules.rules import EXTENDS, Rules, RulesError, parse_rules
 from curation.rules.sampling_rules import BALANCE, SPLIT

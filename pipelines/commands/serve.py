@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from curation.fetch.path_option import LocalPath
-from curation.lists.quantities import size_bytes, write_bytes
+from curation.lists.numbers import size_bytes, write_bytes
 from pipelines.commands._access import open_tokens, public_url_option
 from pipelines.commands._ray_dashboard import use_dashboard
 from pipelines.commands.curate import refuse

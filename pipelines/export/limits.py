@@ -1,7 +1,7 @@
 """The time and memory that rendering one clip of a dataset may take."""
 
 from curation.data_files import read_yaml
-from curation.lists.quantities import seconds, size_bytes
+from curation.lists.numbers import seconds, size_bytes
 from pipelines.catalog.dataset import Dataset
 from workers.watchdog import Limits
 

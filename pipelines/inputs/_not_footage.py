@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 
 import numpy as np
 
-from curation.clips.mark import has_mark
+from curation.clips.mp4 import has_mark
 from curation.fetch.location import local_path
 from curation.plural import plural
 from pipelines.inputs.found import Found

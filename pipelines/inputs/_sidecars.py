@@ -9,8 +9,8 @@ from curation.fetch import web_page as _web_page
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, local_path, without_query
 from curation.lists.caption_cells import caption_in
-from curation.lists.encodings import encoding_of, is_unicode
 from curation.lists.layout import flattened, plain_name
+from curation.lists.text import encoding_of, is_unicode
 from pipelines.inputs.found import Reading
 
 SIDECAR_BYTES = 16 << 20

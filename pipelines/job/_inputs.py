@@ -20,7 +20,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.inputs import read_job_inputs, write_job_inputs
 from pipelines.catalog.migrations.inputs import UNCOMPARED
 from pipelines.errors import Refused
-from pipelines.export.columns import named_columns
+from pipelines.export.kept import named_columns
 from pipelines.export.shards.keys import nameable
 from pipelines.inputs.changed_files import changed_files
 from pipelines.inputs.columns import widest
@@ -36,8 +36,7 @@ from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import stored_job
 from pipelines.spec.earlier_job import earlier_dataset
 from pipelines.store.commit import replace_sources
-from pipelines.store.input_changes import update_clips
-from pipelines.store.rename import rename_sources
+from pipelines.store.input_changes import rename_sources, update_clips
 
 _QUIET_S = 3.0
 _NO_PASSWORD = "a dataset stores no password, and this account has not given that one"

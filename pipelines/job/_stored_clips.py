@@ -16,8 +16,7 @@ from pipelines.job.status.live import Progress
 from pipelines.spec import Spec
 from pipelines.store.missing_scores import measures_of_tasks
 from pipelines.store.scored import take_in
-from pipelines.store.unscored import Only, StoredSegment, Unscored
-from pipelines.store.video_languages import mismatched_clips
+from pipelines.store.unscored import Only, StoredSegment, Unscored, mismatched_clips
 
 Decided = Iterable[pa.Table] | None
 """`clip_id` and `keep` in parts, where only kept clips count."""

@@ -3,19 +3,23 @@
 Each filter is followed on its own. Where both the person and the spec have changed one, the spec counts.
 """
 
+import json
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from curation.dataset.schema import BY_HAND
 from curation.plural import plural
 from curation.rules.rules import AMONG, RulesError, parse_rules
+from curation.storage.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.words.formatting import some_of
+from pipelines.errors import Refused
 from pipelines.job._preset_rules import Gaps
-from pipelines.job.job_filters import JobFilters, asked_filters, read_job_filters, write_job_filters
 from pipelines.spec import Spec
 from pipelines.spec.sections import NEWEST
 
@@ -97,3 +101,40 @@ def _as_saved(spec: Spec, asked: Mapping[str, Any], scores: Snapshot) -> dict[st
             parsed = parse_rules({"rules": {name: asked[name]}, "on_error": spec.on_error}, scores=scores.filterable)
             saved |= parsed.as_data()["rules"]
     return saved
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# `.job-filters.json`: the filters that the job last gave its decision. They tell a rerun what a person has changed.
+
+NAME = ".job-filters.json"
+
+
+class JobFilters(NamedTuple):
+    """Rules by score, and `crop`.
+
+    `asked` is what the spec said. `saved` is what the decision made of that, and None after an earlier release's run.
+    """
+
+    decision: str
+    asked: dict[str, Any]
+    saved: dict[str, Any] | None
+
+
+def asked_filters(spec: Spec) -> dict[str, Any]:
+    """Return the rules of the spec's decision, and `crop`."""
+    decision = spec.decision.model_dump(mode="json")
+    return dict(decision["rules"], crop=decision["crop"] or "off")
+
+
+def read_job_filters(storage: Storage) -> JobFilters | None:
+    """Raises Refused if the file is damaged."""
+    try:
+        return parse_record(JobFilters, read_migrated(storage, NAME), storage.url(NAME))
+    except FileNotFoundError:
+        return None
+    except DamagedRecord:
+        raise Refused(f"{storage.url(NAME)} is damaged; delete it, and run the command again") from None
+
+
+def write_job_filters(storage: Storage, filters: JobFilters) -> None:
+    storage.write(NAME, json.dumps(filters._asdict()).encode())

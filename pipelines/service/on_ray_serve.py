@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 from pydantic import BaseModel, BeforeValidator, ConfigDict, PositiveInt
 from ray import serve
 
-from curation.lists.quantities import size_bytes
+from curation.lists.numbers import size_bytes
 from pipelines.service.jobs.record import UPLOAD_LIMIT
 
 if TYPE_CHECKING:

@@ -19,8 +19,7 @@ from curation.weights.remote import HubWeights, LocalWeights, is_hub_name
 from curation.weights.retired import retired_implementation
 from pipelines.spec import chat_keys
 from pipelines.spec._fields import Fields
-from pipelines.spec.sections import Off, _Section
-from pipelines.spec.units import Seconds
+from pipelines.spec.sections import Off, Seconds, _Section
 
 
 class Role(_Section):

@@ -9,16 +9,29 @@ from pydantic import (
     BeforeValidator,
     ConfigDict,
     Field,
+    PlainSerializer,
     field_validator,
     model_validator,
 )
 
 from curation.lists.as_written import number, shown
+from curation.lists.numbers import seconds, size_bytes, write_bytes, write_seconds
 from curation.rules import presets
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import DECISION_NAME, parse_rules
 from curation.weights.retired import RETIRED
-from pipelines.spec.units import Bytes, Seconds
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The types of a spec's quantities, which carry their unit.
+
+Seconds = Annotated[float, BeforeValidator(seconds, json_schema_input_type=str), PlainSerializer(write_seconds)]
+"""A duration: text with a unit in YAML, seconds in Python."""
+
+Bytes = Annotated[int, BeforeValidator(size_bytes, json_schema_input_type=str), PlainSerializer(write_bytes)]
+"""A size: text with a unit in YAML, bytes in Python."""
+
+
+# ----------------------------------------------------------------------------------------------------------------------
 
 
 class _Section(BaseModel):

@@ -14,7 +14,7 @@ from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.words.spreadsheet import cell
-from pipelines.export.columns import named_columns, sidecar_columns
+from pipelines.export.kept import named_columns, sidecar_columns
 from pipelines.trainers._destination import Destination
 
 NAME = "columns.csv"

@@ -26,7 +26,7 @@ from model.data.order import Purpose, Streams
 from model.data.sample import UNSCORED_BUCKET, TrainingSample, signed
 from model.diffusion.noise import LogNormal
 from model.tasks import image_to_video, interpolation, text_to_video
-from model.tasks.orbit import FPS, MOTION_BUCKET
+from model.tasks.image_to_video import FPS, MOTION_BUCKET
 from model.tasks.video_model import VideoModel
 from model.training.run_file.config import StageConfig
 from model.training.stage_data.samples import StageData

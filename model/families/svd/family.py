@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
@@ -22,13 +23,12 @@ from model.conditioning.text import context_length_of, split_prompt
 from model.data.buckets import Bucket
 from model.data.faults import retry
 from model.data.order import Streams
-from model.data.sample import TrainingSample
+from model.data.sample import TrainingSample, signed
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.preconditioning import Denoiser
 from model.families.json_files import read_json
 from model.families.svd.cost import blocks_of, shape_of, step_flops
 from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder, motion_map
-from model.families.svd.sampling import bucket_like, sample_like
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
 from model.families.svd.workload import Workload, adapted_layers, is_trained, network_of_folder
 from model.families.wan.directory import is_wan
@@ -37,8 +37,12 @@ from model.network.unet import VideoUNet
 from model.tasks.camera_lora import add_lora, save_lora
 from model.tasks.description import FILE, ModelDescription, published_image_to_video
 from model.tasks.description import FILE as DESCRIPTION
+from model.tasks.image_to_video import ImageToVideo, Orbit
+from model.tasks.interpolation import Interpolation
 from model.tasks.lora_files import CONFIG_FILE, LoraError, read_lora
 from model.tasks.model_directory import write_files
+from model.tasks.sampling import SamplingOptions, explain_out_of_memory, sample_latents
+from model.tasks.text_to_video import TextToVideo, conditioning_side
 from model.tasks.video_model import VideoModel
 from model.training.family import VALIDATION_SEED, Family, FineTuning
 from model.training.run_file.config import ComputeConfig, LoraConfig, StageConfig, TrainConfig
@@ -308,3 +312,52 @@ def usage(stage: StageConfig) -> str:
             "clipmill sample convert --lora RESULT ComfyUI/models/loras/mine.safetensors  # of the published size"
         )
     return "\n".join(["```sh", *lines, "```"])
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The validation video of each task.
+
+
+def sample_like(model: VideoModel, stage: StageConfig, sample: TrainingSample, options: SamplingOptions) -> Tensor:
+    """A video (T, 3, H, W) on [-1, 1] from what a stage's task is given of a clip: its first frame, its caption, ...
+
+    A stage of single images gets one image, twice, as a video file needs two frames.
+    """
+    common: dict[str, Any] = {"fps": sample.fps, "motion_bucket": bucket_like(model, sample), "options": options}
+    first, last = _ends(sample)
+    if stage.task == "text_to_video":
+        height, width = first.shape[-2:]
+        if stage.frames == 1:
+            return _image_like(model, sample.caption, (height, width), options).expand(2, -1, -1, -1)
+        return TextToVideo(model)([sample.caption], width=width, height=height, frames=stage.frames, **common)[0]
+    if stage.task == "interpolation":
+        return Interpolation(model)(first, last, frames=stage.frames, **common)[0]
+    if stage.task == "orbit":
+        return Orbit(model)(first, elevation=sample.elevation_deg, frames=stage.frames, options=options)[0]
+    return ImageToVideo(model)(first, frames=stage.frames, **common)[0]
+
+
+def bucket_like(model: VideoModel, sample: TrainingSample) -> Any:
+    """Return the motion bucket of a clip's validation video."""
+    motion = model.description.motion
+    return motion.bucket(sample.motion) if motion is not None and np.isfinite(sample.motion) else 127
+
+
+def _image_like(model: VideoModel, caption: str, size: tuple[int, int], options: SamplingOptions) -> Tensor:
+    """An image (1, 3, H, W) as a stage of single images trains it: without the temporal layers, and without motion."""
+    denoiser: Any = partial(model.denoiser.forward, image_only=True)
+    shape = (1, 1, model.autoencoder.channels, *(side // model.autoencoder.factor for side in size))
+    with explain_out_of_memory(options, dtype=model.dtype), torch.no_grad():
+        conditioning = conditioning_side(model, [caption], None, 1.0, 0.0, options)
+        latents = sample_latents(denoiser, conditioning, shape, options, device=model.device)
+    return model.decode(latents, options)[0]
+
+
+def _ends(sample: TrainingSample) -> tuple[Tensor, Tensor]:
+    if sample.frames is not None:
+        pair = sample.frames[[0, -1]]
+    else:
+        assert sample.ends is not None
+        pair = sample.ends
+    both = signed(torch.from_numpy(pair))
+    return both[:1], both[1:]

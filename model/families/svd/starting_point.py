@@ -27,8 +27,8 @@ from model.families.svd.cost import network_sizes
 from model.network.checkpoints import load_sd21_into, load_unet
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks.description import ModelDescription, how_to_download, published_image_to_video
-from model.tasks.interpolation_mask import MaskEmbedding
 from model.tasks.model_directory import _load_autoencoder, _load_text_encoder, load_image_encoder
+from model.tasks.parts import MaskEmbedding
 from model.tasks.random_model import _image_encoder, _text_encoder
 from model.tasks.video_model import VideoModel
 from model.training.migrations import has_usable_guidance

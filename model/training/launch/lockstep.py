@@ -6,11 +6,12 @@ save. It repeats its last micro-batch until the ranks next agree, and then all a
 
 from __future__ import annotations
 
+import json
 import math
 import time
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -18,13 +19,45 @@ import torch.distributed as dist
 
 from model.data.sample import TrainingSample
 from model.data.shards import DataError
-from model.training._groups import Ranks, on_any_rank, share_rows, warn_on_first_rank
-from model.training.launch.batch_clips import BatchClip, gather_clips, packed_clips
+from model.training._groups import Ranks, gather_rows, on_any_rank, share_rows, warn_on_first_rank
 from model.training.launch.failures import RankLost, is_permanent
 from model.training.launch.stalls import LOADING, StallWatch
 from model.training.stage_data.feed import WaitAbandoned
 from model.training.stage_data.run_data import DataWatch
 from model.training.step.passes import RankResult
+
+# ----------------------------------------------------------------------------------------------------------------------
+# How the first rank learns which clips the ranks have trained on in a step.
+
+
+class BatchClip(NamedTuple):
+    """The clip of one sample. `start_s` is the time of the sample's first frame in it."""
+
+    ordinal: int
+    key: str
+    shard: str
+    start_s: float
+
+
+def packed_clips(samples: Sequence[TrainingSample]) -> bytes:
+    """Return the clips of a rank's samples as JSON."""
+    clips = [BatchClip(int(sample.ordinal), sample.key, sample.shard, float(sample.first_s)) for sample in samples]
+    return json.dumps(clips).encode()
+
+
+def gather_clips(packed: bytes, longest: int, group: dist.ProcessGroup) -> list[BatchClip]:
+    """Return the global batch's clips in order, on the first rank. All ranks of the gloo group call this together.
+
+    Args:
+        longest: the most bytes that any of them has packed.
+    """
+    rows = gather_rows(torch.frombuffer(bytearray(packed.ljust(longest)), dtype=torch.uint8), group)
+    if group.rank() != 0:
+        return []
+    return sorted(BatchClip(*clip) for row in rows.numpy() for clip in json.loads(row.tobytes()))
+
+
+# ----------------------------------------------------------------------------------------------------------------------
 
 
 class ClipsRemoved(Exception):

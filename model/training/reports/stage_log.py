@@ -18,8 +18,7 @@ from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from model.training._output import Folder, log_folder, upload_logs
 from model.training.launch.attempt import Attempt
-from model.training.launch.batch_clips import BatchClip
-from model.training.launch.lockstep import StepResult
+from model.training.launch.lockstep import BatchClip, StepResult
 from model.training.output_lock import check_current
 from model.training.reports.metrics import Metrics, MetricsFile
 from model.training.reports.weights_and_biases import WandbLog, wandb_log

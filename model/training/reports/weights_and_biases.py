@@ -17,8 +17,7 @@ from typing import Any
 
 import yaml
 
-from curation.runs.files import SAMPLES
-from curation.runs.videos import files_by_step, read_videos
+from curation.runs.files import SAMPLES, files_by_step, read_videos
 from curation.storage.storage import Storage
 from curation.url_secrets import public
 from model.training._output import Folder

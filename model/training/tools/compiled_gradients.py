@@ -10,7 +10,7 @@ from torch import Tensor
 
 from model.data.sample import TrainingSample
 from model.training.stage import StageTrainer
-from model.training.step.ema import local
+from model.training.step.optimizers import local
 
 _TOLERANCE = 0.3  # for wrong kernels, not for the rounding of bfloat16, which test_training_device.py prints
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import itertools
 import math
+import os
+import shutil
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import numpy as np
 import torch
@@ -19,6 +22,7 @@ from model.data.order import EpochOrder, MixedOrder
 from model.data.shards import MEDIA, DataError, SampleError, member_of
 from model.training._adapters import add_adapters
 from model.training._checks import check_trainable, checked_data, checked_layout, stage_folder
+from model.training._output import output_folder
 from model.training.family import Family, starting_point
 from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.held_out import read_held_out, spread_over
@@ -29,8 +33,7 @@ from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.run_file.config_file import ConfigError, check_ranks
 from model.training.stage_data.samples import StageData
 from model.training.stage_data.updates import update_shards
-from model.training.step.layout import H100_TFLOPS, Hardware, even_nodes
-from model.training.tools.resources import disk_bytes, disk_line, host_line, space_warning
+from model.training.step.layout import H100_TFLOPS, Hardware, Layout, even_nodes
 from model.training.validation import clips_to_sample, own_samples, read_to_sample
 
 _GPUS_PER_NODE, _CORES_PER_GPU = 8, 12  # of a usual node of H100s
@@ -235,3 +238,67 @@ class SampleCheck:
         except CannotRead as error:
             return f"sample {row['key']} of {url}: {error}"
         return ""
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What a stage needs beside its device: the host's memory, and space on the disk. Both are estimates.
+
+_PROCESS_BYTES = 4 * 2**30  # assumed for PyTorch with CUDA's libraries, and the held-out latents
+_DECODER_BYTES = 2**28  # assumed for a decoding process, without the frames that it has ready
+_FURTHER_CHECKPOINTS = 4  # beside `saving.keep`: the best, two by elapsed time, and one that is being written
+
+
+def host_bytes(layout: Layout) -> int:
+    """Return what one rank on a GPU needs of the host's memory, with its decoding processes."""
+    costs, compute = layout.planner.workload, layout.compute
+    largest = costs.largest_first[0]
+    ready = (layout.prefetch + 1) * compute.micro_batch * largest.frames * largest.height * largest.width * 3
+    decoders = layout.workers * (_DECODER_BYTES + ready)
+    return _PROCESS_BYTES + decoders + costs.host_bytes(compute, layout.planner.hardware.ranks)
+
+
+def host_line(layout: Layout) -> str:
+    """Say how much memory the fullest node needs."""
+    ranks = max(layout.planner.hardware.nodes)
+    return f"about {_gigabytes(ranks * host_bytes(layout))} of a host's memory, for {plural(ranks, 'rank')}"
+
+
+def disk_bytes(config: TrainConfig, layout: Layout) -> dict[str, int]:
+    """Return the most that a stage writes into the output, by what it is."""
+    costs, saving = layout.planner.workload, config.saving
+    stage = costs.stage
+    parts = {"checkpoints": min(stage.steps, saving.keep + _FURTHER_CHECKPOINTS) * costs.checkpoint_bytes}
+    if stage.lora is None:
+        parts["result"] = costs.result_bytes
+    else:
+        saved_steps = min(
+            saving.keep_loras, -(-stage.steps // min(saving.every, saving.validate_every or saving.every))
+        )
+        parts["LoRAs"] = int((1 + saved_steps) * costs.gradient_bytes)
+    parts["captions"] = costs.cache_bytes(layout.compute)
+    return {name: size for name, size in parts.items() if size}
+
+
+def disk_line(parts: dict[str, int]) -> str:
+    """Say what a stage writes."""
+    listed = ", ".join(f"{name} {_gigabytes(size)}" for name, size in parts.items())
+    return f"up to {_gigabytes(sum(parts.values()))} in the output ({listed})"
+
+
+def space_warning(config: TrainConfig, needed: int) -> str:
+    """Return a warning if a local output has less room than all stages need, or else nothing."""
+    folder = output_folder(config.output)
+    if not isinstance(folder, Path):
+        return ""
+    folder = Path(os.path.abspath(folder))
+    free = shutil.disk_usage(next(each for each in (folder, *folder.parents) if each.exists())).free
+    if needed <= free:
+        return ""
+    return (
+        f"{config.output} has {_gigabytes(free)} free, and the run may write {_gigabytes(needed)}; "
+        "lower saving.keep, or choose another `output`"
+    )
+
+
+def _gigabytes(size: int) -> str:
+    return f"{size / 1e9:.3g} GB" if size >= 1e8 else f"{size / 1e6:.2g} MB"

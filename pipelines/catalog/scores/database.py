@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
+import os
 import tempfile
 import threading
 import uuid
 import weakref
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 from typing import Any
 
 import duckdb
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pipelines.catalog.dataset import Dataset
+from curation.dataset.column_writer import write_batches
+from curation.dataset.footers import read_footer
+from curation.dataset.migrations import with_free_names
+from pipelines.catalog.dataset import NEXT, Dataset
+from pipelines.catalog.rows.parts import ClipPart
 from pipelines.catalog.scores.stamps import readable
-from pipelines.catalog.tables.spill import current_source_files, spilling
-from pipelines.catalog.tables.sql import open_sources, read_parquet
+from pipelines.catalog.tables.spill import current_source_files, local_file, spilling
+from pipelines.catalog.tables.sql import connect, open_sources, read_parquet, view_clips
 
 
 class _Spilled:
@@ -65,3 +72,65 @@ class Database:
         if spilled is None or spilled.call != call:
             spilled = self._spilled[relation] = _Spilled(self._folder.name, call, tables)
         self.connection().execute(f"CREATE OR REPLACE TEMP VIEW {relation} AS FROM {read_parquet([str(spilled.path)])}")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A dataset's clips as files of this machine, for SQL. Only `Clips.connect` needs them.
+
+_COPIES: dict[tuple[int, str], deque[tempfile.TemporaryDirectory[str]]] = {}
+"""By process and dataset, the folders of its latest snapshots. They outlast these, because a connection can."""
+_SNAPSHOTS_KEPT = 4
+
+
+class LocalTables:
+    """A local file that is read as it is stored stays where it is. All others are copied, one part at a time."""
+
+    def __init__(self, dataset: Dataset, parts: Sequence[ClipPart]) -> None:
+        self._dataset = dataset
+        self._folder = _temporary_folder(dataset)
+        with readable(dataset):
+            self._clips = [_local_clips(dataset, part, self._folder.name) for part in parts]
+
+    def connect(self) -> duckdb.DuckDBPyConnection:
+        """Return a new connection with the relation `clips`."""
+        con = connect()
+        with readable(self._dataset):
+            view_clips(con, self._clips)
+        return con
+
+
+def join_edits(con: duckdb.DuckDBPyConnection, edited: Sequence[pa.Table], places: np.ndarray | None = None) -> None:
+    """Give the relation `clips` the columns of those `edited` tables that have rows, and only the rows at `places`."""
+    query = "SELECT * FROM stored"
+    for number, table in enumerate(edited):
+        if len(table):
+            con.register(f"edited_{number}", table)
+            query += f" LEFT JOIN edited_{number} USING (clip_id)"
+    if places is not None:
+        con.register("selected", pa.table({"place": pa.array(places, pa.int64())}))
+        query += " WHERE place IN (SELECT place FROM selected)"
+    con.execute("ALTER VIEW clips RENAME TO stored")
+    con.execute(f"CREATE VIEW clips AS {query}")
+
+
+def _local_clips(dataset: Dataset, part: ClipPart, folder: str) -> str:
+    if part.is_as_stored and not _has_renamed_column(path := local_file(dataset, f"clips/{part.name}", folder)):
+        return path
+    path = os.path.join(folder, part.name.removeprefix(NEXT))
+    with open(path, "wb") as file:
+        write_batches(file, chain([part.schema.empty_table()], part.batches(part.schema.names)))
+    return path
+
+
+def _has_renamed_column(path: str) -> bool:
+    try:
+        written = read_footer(path).schema
+    except (ValueError, OSError):  # whoever reads its rows says what is wrong
+        return False
+    return bool(with_free_names(written).names != written.names)
+
+
+def _temporary_folder(dataset: Dataset) -> tempfile.TemporaryDirectory[str]:
+    folder = tempfile.TemporaryDirectory(prefix="clipmill-")
+    _COPIES.setdefault((os.getpid(), dataset.storage.uri), deque(maxlen=_SNAPSHOTS_KEPT)).append(folder)
+    return folder

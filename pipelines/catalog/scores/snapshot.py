@@ -26,8 +26,7 @@ from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts, is_large, joined_parts
 from pipelines.catalog.scores import part_cache
 from pipelines.catalog.scores.clip_set import ClipSet, Spaced
-from pipelines.catalog.scores.database import Database
-from pipelines.catalog.scores.local_tables import LocalTables, join_edits
+from pipelines.catalog.scores.database import Database, LocalTables, join_edits
 from pipelines.catalog.scores.part_cache import PartCache
 from pipelines.catalog.scores.part_scores import PartScores, Results, digest_of, lasting, reusable, score_of
 from pipelines.catalog.scores.part_tasks import EMBEDDINGS, ClipsChanged, HeldPart, Task, of_part, run

@@ -5,21 +5,34 @@ It deletes only what Clipmill has written there, or has made a trainer cache. A 
 
 import posixpath
 import re
-from collections.abc import Callable, Iterable, Iterator
+import uuid
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 
+import pyarrow as pa
+
 from curation.data_files import read_yaml
-from curation.dataset.copies import Kind, forget_copy
+from curation.dataset import shard_summary
+from curation.dataset.copies import LATENTS_CHANGED, Kind, forget_copy
+from curation.dataset.segment import parquet_bytes
 from curation.plural import plural
-from curation.runs.files import CAPTIONS, CLIPS, SAMPLES, caption_files_of
-from curation.runs.sample_files import NO_START, ORDER
-from curation.runs.videos import delete_files_showing, files_showing
+from curation.runs.files import (
+    CAPTIONS,
+    CLIPS,
+    NO_START,
+    ORDER,
+    SAMPLES,
+    caption_files_of,
+    delete_files_showing,
+    files_showing,
+)
 from curation.storage.storage import Storage
+from curation.storage.tars import copy_without, key, members
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words.formatting import clip_count
-from pipelines.changes.removal import _latents
 from pipelines.changes.removal._noted import UNREACHABLE, record_in
 from pipelines.changes.removal._takedown import Takedown, Trace
+from pipelines.changes.removal.shards import _index
 from pipelines.trainers import takedown as trainer_folders
 
 _STUDY_VIDEO = re.compile(r"[^/]+/(raters-)?videos/[^/]+/\.?(?P<clip>[^-./]+)(-\d+)?\.mp4(\.\w+/.*)?")
@@ -87,12 +100,12 @@ def _clear_export(folder: Storage, takedown: Takedown) -> None:
 
 
 def _find_in_latents(folder: Storage, takedown: Takedown) -> Iterator[Trace]:
-    if shards := _latents.shards_with(folder, takedown.clip_ids):
+    if shards := shards_with(folder, takedown.clip_ids):
         yield Trace(folder.url(), f"its latents, frames and captions in {plural(len(shards), 'shard')}")
 
 
 def _clear_latents(folder: Storage, takedown: Takedown) -> None:
-    _latents.purge(folder, takedown.clip_ids)
+    purge(folder, takedown.clip_ids)
 
 
 def _find_in_study(study: Storage, takedown: Takedown) -> Iterator[Trace]:
@@ -199,3 +212,73 @@ _BY_KIND: dict[Kind, tuple[Callable[[Storage, Takedown], Iterable[Trace]], Calla
     "run": (_find_in_run, _clear_run),
     "preview": (_find_in_preview, _clear_preview),
 }
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Take clips out of a folder of precomputed latents, which also holds frames and captions. Nothing is encoded.
+
+_INDEX = ".samples.parquet"
+_SPLITS = ("", "validation/")
+
+
+def shards_with(folder: Storage, clip_ids: Collection[str]) -> list[str]:
+    """Return the shards that hold one of these clips, also those that a killed `precompute` has left unfinished."""
+    found = []
+    for split in _SPLITS:
+        for name in (split + name for name in folder.list(split.rstrip("/"))):
+            if name.endswith((".tar", ".tmp")) and any(each in clip_ids for each in _keys(folder, name)):
+                found.append(name)
+    return found
+
+
+def purge(folder: Storage, clip_ids: Collection[str]) -> None:
+    """Rewrite the shards that hold these clips. After a kill, the same call finishes the work."""
+    for name in shards_with(folder, clip_ids):
+        if name.endswith(".tmp"):
+            folder.remove(name)
+            continue
+        _tell_runs(folder)  # before a read of theirs can fail
+        _rewrite(folder, name, clip_ids)
+        _tell_runs(folder)
+    for split in _SPLITS:
+        folder.remove_leftovers(split.rstrip("/"))
+
+
+def _tell_runs(folder: Storage) -> None:
+    folder.write(LATENTS_CHANGED, uuid.uuid4().hex.encode())
+
+
+def _keys(folder: Storage, name: str) -> list[str]:
+    index = _own_index(folder, name)
+    return [key(member) for member, _ in members(folder, name)] if index is None else list(index["key"].to_pylist())
+
+
+def _own_index(folder: Storage, name: str) -> pa.Table | None:
+    """Return a shard's index, unless that is missing, or a kill has left it newer than the shard."""
+    index = _index(folder, name.removesuffix(".tar") + _INDEX)
+    if index is None or (index.schema.metadata or {}).get(b"tar_size") != str(folder.size(name)).encode():
+        return None
+    return index
+
+
+def _rewrite(folder: Storage, name: str, clip_ids: Collection[str]) -> None:
+    """The index goes first and comes last. Without one, the trainer reads through the shard."""
+    index, index_name = _own_index(folder, name), name.removesuffix(".tar") + _INDEX
+    folder.remove(name[: name.rfind("/") + 1] + shard_summary.NAME)
+    folder.remove(index_name)
+    if all(each in clip_ids for each in _keys(folder, name)):
+        folder.remove(name)
+        return
+    with folder.new_file(name) as file:
+        offsets = copy_without(folder, name, clip_ids, file)
+    if index is not None:
+        folder.write(index_name, parquet_bytes(_updated(index, offsets, folder.size(name))))
+
+
+def _updated(index: pa.Table, offsets: dict[str, int], size: int) -> pa.Table:
+    """Return the index of the rewritten shard."""
+    rows = [row for row in index.to_pylist() if f"{row['key']}.{row['media']}" in offsets]
+    for row in rows:
+        for column, extension in (("media_offset", row["media"]), ("json_offset", "json"), ("txt_offset", "txt")):
+            row[column] = offsets.get(f"{row['key']}.{extension}")
+    return pa.Table.from_pylist(rows, index.schema.with_metadata({"tar_size": str(size)}))

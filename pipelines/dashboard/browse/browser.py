@@ -22,8 +22,7 @@ from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scorers.transcript.writing import clip_transcript
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.queries.clip_list import ClipList, SortKey, places_of
-from pipelines.catalog.queries.moves import Moves
+from pipelines.catalog.queries.clip_list import ClipList, Moves, SortKey, places_of
 from pipelines.catalog.rows.journal import TAGS
 from pipelines.catalog.scores.clip_ids import known_places, with_ids
 from pipelines.catalog.scores.clip_set import ClipSet

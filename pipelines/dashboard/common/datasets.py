@@ -32,7 +32,7 @@ from pipelines.catalog.transaction import finish_interrupted_removal, open_for_r
 from pipelines.catalog.verdicts import decide as decisions
 from pipelines.catalog.verdicts import estimates, examples, reasons
 from pipelines.catalog.verdicts.decide import Outcome
-from pipelines.catalog.verdicts.percentages import percent_beyond
+from pipelines.catalog.verdicts.estimates import percent_beyond
 from pipelines.catalog.verdicts.reasons import LAST_FILTERS, Bound
 from pipelines.choices.writes import save_set
 from pipelines.report.cards import sides_of

@@ -6,8 +6,7 @@ from typing import NamedTuple
 
 from fastapi.responses import StreamingResponse
 
-from curation.runs.files import SAMPLES, saved_steps, step_folder
-from curation.runs.videos import Video, files_by_step, read_videos
+from curation.runs.files import SAMPLES, Video, files_by_step, read_videos, saved_steps, step_folder
 from pipelines.dashboard.common.archive import all_files, tar_of
 from pipelines.dashboard.run._charts import Columns
 from pipelines.dashboard.run._status import read_status

@@ -13,8 +13,7 @@ from fastapi.responses import HTMLResponse, JSONResponse, Response
 from curation.dataset.column_reader import SchemaError
 from curation.rules.repairs import limit_of
 from curation.runs.curves import whole_lines
-from curation.runs.files import SAMPLES, batches_file
-from curation.runs.videos import VIDEO_NAME, files_by_step, read_videos
+from curation.runs.files import SAMPLES, VIDEO_NAME, batches_file, files_by_step, read_videos
 from curation.scorers.captions.kinds import clip_caption
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError

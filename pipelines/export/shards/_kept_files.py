@@ -21,7 +21,7 @@ from curation.scorers.captions.scorer import ORIGINALS
 from curation.storage.storage import Storage
 from pipelines.catalog.decisions.files import DecisionPart
 from pipelines.catalog.rows.parts import ClipPart
-from pipelines.catalog.scores.local_tables import join_edits
+from pipelines.catalog.scores.database import join_edits
 from pipelines.catalog.statistics.flawed_captions import count_unrepaired
 from pipelines.catalog.tables.sql import connect, quote, view_clips
 from pipelines.catalog.tables.tasks import over_parts

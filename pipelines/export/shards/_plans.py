@@ -41,8 +41,7 @@ from pipelines.catalog.statistics.flawed_captions import unrepaired_warning
 from pipelines.catalog.tables.tasks import over_parts, show_step
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.stale import stale_words
-from pipelines.export.columns import sidecar_columns
-from pipelines.export.kept import check_none_gone, secrets_warning
+from pipelines.export.kept import check_none_gone, secrets_warning, sidecar_columns
 from pipelines.export.shards._contents import Contents
 from pipelines.export.shards._encoded import all_shards, encoding_key, find_encoded
 from pipelines.export.shards._kept_files import (

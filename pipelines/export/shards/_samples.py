@@ -13,7 +13,7 @@ import duckdb
 from curation.clips.delivery import AS_STORED, FOR_SHARDS, SOURCE_BITS, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import MASK, mask_data
 from curation.dataset.job_inputs import JobInputs
-from curation.lists.plain_text import without_controls
+from curation.lists.text import without_controls
 from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER, clip_caption
 from curation.scorers.transcript import writing
 from curation.storage.tars import member_bytes

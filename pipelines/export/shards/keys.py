@@ -23,7 +23,7 @@ from curation.scoring.column import SCORED_ON
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
-from pipelines.export.columns import named_columns
+from pipelines.export.kept import named_columns
 
 KEYS = "keys.json"
 """Beside the shards. index.json cannot hold them, because an interrupted export has none."""

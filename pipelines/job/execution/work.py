@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from curation.lists.quantities import write_bytes
+from curation.lists.numbers import write_bytes
 from curation.plural import plural
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task, given_by

@@ -11,7 +11,7 @@ from itertools import count
 from typing import Any
 
 from curation.data_files import read_yaml
-from curation.runs.sample_files import SampleOrder
+from curation.runs.files import SampleOrder
 from curation.storage.storage import Storage
 from curation.storage.store_cache import afresh
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable, UnknownRayJob

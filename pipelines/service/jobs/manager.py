@@ -16,8 +16,7 @@ from typing import Any
 from curation.fetch.input_policy import InputPolicy
 from curation.fetch.passwords import remember_spec
 from curation.fetch.store_urls import distinct
-from curation.runs.files import protect_step
-from curation.runs.sample_files import IMAGE
+from curation.runs.files import IMAGE, protect_step
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision

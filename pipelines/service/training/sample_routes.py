@@ -7,7 +7,7 @@ from typing import Annotated
 from fastapi import APIRouter, Path, Query, Request, Response
 from pydantic import Base64Bytes, BaseModel, ConfigDict, Field
 
-from curation.runs.sample_files import IMAGE, NO_START, PROGRESS, START, TRAINED, SampleOrder, step_video
+from curation.runs.files import IMAGE, NO_START, PROGRESS, START, TRAINED, SampleOrder, step_video
 from curation.url_secrets import public
 from pipelines.dashboard.common.files import ranged
 from pipelines.service.jobs.job_list import Job

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from curation.dataset.trigger_word import model_text
 from curation.images import ExtremeImage, open_image
-from curation.runs.sample_files import PROGRESS, SampleOrder
+from curation.runs.files import PROGRESS, SampleOrder
 from curation.storage.storage import Storage
 from pipelines.dashboard.run import kept_steps, read_status
 from pipelines.dashboard.run.folder import RunFolder

@@ -8,7 +8,7 @@ from typing import Literal
 
 from pydantic import BaseModel, NonNegativeInt, ValidationError
 
-from curation.lists.encodings import encoding_of
+from curation.lists.text import encoding_of
 from curation.plural import plural
 from curation.storage.storage import Storage
 from pipelines.inputs.folder import has_films_name

@@ -27,15 +27,13 @@ from model.data.sample import UNSCORED_BUCKET
 from model.diffusion.guidance import LinearPredictionGuider, VanillaCFG
 from model.diffusion.loss import DiffusionLoss
 from model.tasks.camera_lora import LoraAdapters
-from model.tasks.image_to_video import ImageToVideo
+from model.tasks.image_to_video import ImageToVideo, Orbit
 from model.tasks.interpolation import Interpolation
-from model.tasks.orbit import Orbit
 from model.tasks.text_to_video import conditioning
 from model.training.validation import psnr
 from model.video_io import from_bytes, to_bytes
 from model.world import scenes
-from model.world.judge import _animation, _sheet, right_fractions, sample_subjects
-from model.world.tracker import _SATURATED, _SIDE_PX, _resized
+from model.world.judge import _SATURATED, _SIDE_PX, _animation, _resized, _sheet, right_fractions, sample_subjects
 from tests.benchmarks.studies.miniature import load, print_comparisons, trial_parser
 from tests.benchmarks.studies.paper_runs import FPS, SIDE_PX, Runs
 from tests.benchmarks.studies.rendered_clips import CAMERA_LABELS, HighContrastShot, orbit, resized

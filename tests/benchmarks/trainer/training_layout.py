@@ -47,8 +47,8 @@ from model.training._groups import Ranks
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import parse_config
 from model.training.stage import StageTrainer
-from model.training.step.ema import local
 from model.training.step.layout import H100_TFLOPS, Hardware, choose_layout
+from model.training.step.optimizers import local
 from tests.benchmarks.harness import new_parser, print_table
 from tests.benchmarks.trainer.gpu_memory import PeakMemory
 from tests.benchmarks.trainer.svd_directory import VAE

@@ -8,8 +8,7 @@ import pytest
 import torch
 
 import clipmill
-from curation.runs.files import step_folder
-from curation.runs.sample_files import PROGRESS, START, SampleOrder, step_video
+from curation.runs.files import PROGRESS, START, SampleOrder, step_folder, step_video
 from curation.storage.storage import Storage
 from model.commands.sample_pair import write_pair
 from model.families.wan import _files

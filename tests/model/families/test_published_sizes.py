@@ -20,7 +20,7 @@ from model.families.wan.sampler import WanSampler
 from model.training._checks import checked_layout
 from model.training.run_file.config_file import ConfigError
 from model.training.step.layout import H100_TFLOPS, Hardware
-from model.training.tools.resources import disk_bytes, disk_line, host_bytes
+from model.training.tools.validate import disk_bytes, disk_line, host_bytes
 from tests.model.families.tiny_wan import wan_run
 
 TEXT = {"vocab_size": 256384, "d_model": 4096, "d_kv": 64, "d_ff": 10240, "num_layers": 24, "num_heads": 64}

@@ -11,7 +11,7 @@ from model.conditioning.conditioning import ConditioningError
 from model.diffusion.guidance import TrianglePredictionGuider
 from model.tasks import Interpolation, VideoModel
 from model.tasks import interpolation as interpolation_module
-from model.tasks.interpolation_mask import MaskEmbedding, ends_given
+from model.tasks.parts import MaskEmbedding, ends_given
 from model.tasks.sampling import FrameCountWarning, OutOfMemory
 from tests.model.tasks.any_task import FRAMES, QUICK, image, run
 

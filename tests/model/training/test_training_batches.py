@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 from curation.runs.curves import whole_lines
-from curation.runs.videos import files_by_step, read_videos
-from model.training.launch.batch_clips import BatchClip
+from curation.runs.files import files_by_step, read_videos
+from model.training.launch.lockstep import BatchClip
 from model.training.reports import stage_log
 from model.training.reports.stage_log import BatchLog
 from model.training.run import run

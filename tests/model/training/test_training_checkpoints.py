@@ -22,7 +22,7 @@ from model.training.checkpoints.checkpoint import Checkpointer
 from model.training.checkpoints.manifest import CheckpointProblem, path_of, steps_in
 from model.training.launch.ranks import process_group
 from model.training.run import run
-from model.training.tools.on_demand import export_checkpoint
+from model.training.tools.trained_models import export_checkpoint
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_runs import finish, result, same_bits, start, write_config
 

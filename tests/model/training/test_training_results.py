@@ -13,7 +13,7 @@ from model.training.checkpoints.manifest import CheckpointProblem
 from model.training.checkpoints.model_files import by_content, weight_settings
 from model.training.checkpoints.results import load_result
 from model.training.run import is_done, run
-from model.training.tools.on_demand import export_checkpoint
+from model.training.tools.trained_models import export_checkpoint
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, write_shard
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import torch
 
-from model.families.svd.sampling import sample_like
+from model.families.svd.family import sample_like
 from model.families.svd.starting_point import starting_point
 from model.network.checkpoints import is_temporal
 from model.tasks import ImageToVideo, Interpolation, Orbit, VideoModel

@@ -22,7 +22,7 @@ from model.training.launch.ranks import process_group
 from model.training.output_lock import own_output
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
-from model.training.tools.on_demand import export_checkpoint
+from model.training.tools.trained_models import export_checkpoint
 from pipelines.dashboard.run._charts import Charts, series
 from pipelines.dashboard.run._status import read_status
 from pipelines.dashboard.run.folder import RunFolder, Stage

@@ -17,8 +17,7 @@ from model.tasks import VideoModel
 from model.training.run import memory_of, run
 from model.training.run_file.config import ComputeConfig
 from model.training.step.costs import MemoryEstimate
-from model.training.step.ema import Ema
-from model.training.step.optimizers import ExactAdamW, Muon
+from model.training.step.optimizers import Ema, ExactAdamW, Muon
 from tests.model.training.training_configs import EVERY_KIND, small_run
 
 

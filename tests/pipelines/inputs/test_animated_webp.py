@@ -49,7 +49,7 @@ def test_the_trainer_does_not_take_it_for_a_photo(folder):
 
 def test_one_that_is_cut_off_or_too_large_is_refused(folder, monkeypatch):
     path = folder / "ComfyUI_00001_.webp"
-    monkeypatch.setattr("curation.video.animated_webp._MOST_PIXELS", 96 * 64)
+    monkeypatch.setattr("curation.video.opening._MOST_PIXELS", 96 * 64)
     with pytest.raises(CannotDecode, match="40 frames of 96x64; save it as MP4"):
         probe(path)
     path.write_bytes(path.read_bytes()[:-20])

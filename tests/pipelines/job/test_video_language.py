@@ -10,7 +10,7 @@ from curation.scorers.transcript.scorer import Transcript
 from curation.scorers.transcript.whisper import Heard
 from curation.scorers.transcript.writing import MATCHED_TO, Writing
 from pipelines.catalog.dataset import Dataset
-from pipelines.store.video_languages import mismatched_clips
+from pipelines.store.unscored import mismatched_clips
 from tests.media.sounds import SENTENCES, speech, video_with
 from tests.pipelines.job.in_process import in_process
 

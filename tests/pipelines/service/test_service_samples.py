@@ -11,8 +11,7 @@ import yaml
 from PIL import Image
 
 from curation.fetch.input_policy import VARIABLE
-from curation.runs.files import step_folder
-from curation.runs.sample_files import IMAGE, NO_START, PROGRESS, START, TRAINED, SampleOrder
+from curation.runs.files import IMAGE, NO_START, PROGRESS, START, TRAINED, SampleOrder, step_folder
 from curation.storage.storage import Storage
 from pipelines.job.cluster.ray_jobs import Reservation
 from pipelines.service.jobs.record import RUN_FILE, Record, now, write_record

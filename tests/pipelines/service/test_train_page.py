@@ -8,7 +8,7 @@ import yaml
 from playwright.sync_api import Browser, expect
 
 import clipmill
-from curation.runs.sample_files import IMAGE, START, step_video
+from curation.runs.files import IMAGE, START, step_video
 from curation.storage.storage import Storage
 from model.tasks.random_model import tiny_random_model
 from pipelines.catalog.dataset import Dataset

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
-from curation.lists.quantities import seconds, size_bytes, write_bytes, write_seconds
+from curation.lists.numbers import seconds, size_bytes, write_bytes, write_seconds
 from curation.weights.remote import LocalWeights
 from pipelines.commands.curate import resolve
 from pipelines.commands.main import main

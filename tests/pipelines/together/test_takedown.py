@@ -19,8 +19,7 @@ from PIL import Image
 
 import clipmill
 from curation.dataset.made_from import DIGESTS
-from curation.runs.files import caption_files_of
-from curation.runs.sample_files import TRAINED, SampleOrder
+from curation.runs.files import TRAINED, SampleOrder, caption_files_of
 from curation.storage.storage import Storage
 from model.data.shards import find_shards, member_of, open_shard
 from model.training.run import run

@@ -20,7 +20,7 @@ from pipelines.errors import Refused
 from pipelines.export.shards import _samples
 from pipelines.export.shards.write import export
 from pipelines.inputs.found import Found
-from pipelines.store.rename import rename_sources
+from pipelines.store.input_changes import rename_sources
 from pipelines.trainers.run import Order, export_for
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
