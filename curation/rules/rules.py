@@ -95,6 +95,7 @@ class Rule:
     fraction: Fraction | None = None  # of `validation_split` alone
     reset: tuple[str, ...] = ()  # clip ids, of `by_hand` alone; never in a saved decision
     videos: int | None = None  # of `validation_split` alone; it is resolved to a `fraction`, which is saved
+    all_duplicates: bool = False  # of `validation_split` alone: `duplicates: all`
     mask: Fraction | None = None  # of `overlays` alone: how much of the image a mask may cover
 
     @property
@@ -108,6 +109,8 @@ class Rule:
             data["fraction"] = write_share(self.fraction)
         if self.videos is not None:
             data["videos"] = self.videos
+        if self.all_duplicates:
+            data["duplicates"] = "all"
         if self.mask is not None:
             data["mask"] = write_share(self.mask)
         if self.score == COPIES:
@@ -280,13 +283,16 @@ def parse_validation(amount: str) -> Rule:
 
 
 def _split(spec: Any, where: str) -> Rule:
-    if not isinstance(spec, Mapping) or spec.keys() - {"on_error"} not in ({"fraction"}, {"videos"}):
+    if not isinstance(spec, Mapping) or spec.keys() - {"on_error", "duplicates"} not in ({"fraction"}, {"videos"}):
         raise RulesError(f"{where}: expected a mapping such as {{fraction: 5%}} or {{videos: 2}}, got {shown(spec)}")
+    if spec.get("duplicates", "all") != "all":
+        raise RulesError(f"{where}.duplicates: {shown(spec['duplicates'])}; write all, or leave it out")
+    split = Rule(SPLIT, all_duplicates="duplicates" in spec)
     if "videos" in spec:
         if type(spec["videos"]) is not int or spec["videos"] < 1:
             raise RulesError(f"{where}.videos: {shown(spec['videos'])}; write a whole number from 1")
-        return Rule(SPLIT, videos=spec["videos"])
-    return Rule(SPLIT, fraction=read_share(spec["fraction"], f"{where}.fraction"))
+        return replace(split, videos=spec["videos"])
+    return replace(split, fraction=read_share(spec["fraction"], f"{where}.fraction"))
 
 
 def _copies(spec: Any, where: str) -> Rule:

@@ -40,6 +40,7 @@ from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, VERSION, Parted
 from pipelines.catalog.decisions._parts import DecisionPart as DecisionPart
 from pipelines.catalog.decisions._parts import write_unsaved as write_unsaved
 from pipelines.catalog.migrations.run import read_migrated
+from pipelines.catalog.migrations.steps import migrated_decision
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.scores.by_part import Scores
 from pipelines.catalog.scores.score_table import read_parquet
@@ -134,7 +135,7 @@ def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any],
         try:
             file = pq.ParquetFile(stream)
             version = int(file.schema_arrow.metadata.get(b"clipmill_schema", 1))
-            record = read_yaml(file.schema_arrow.metadata[_RECORD])
+            record = migrated_decision(read_yaml(file.schema_arrow.metadata[_RECORD]))
             well = all("rule" in entry and "resolved" in entry for entry in record["rules"].values())
         except (ValueError, AttributeError, KeyError, TypeError):  # Arrow's faults are ValueErrors
             well = False

@@ -13,6 +13,7 @@ from curation.dataset.job_inputs import JobInputs, input_folders
 from curation.dataset.large_columns import id_numbers
 from curation.fetch.passwords import hidden_in_spec, remember_spec
 from curation.lists.layout import plain_name
+from curation.rules.sampling_rules import SPLIT
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.migrations.inputs import UNCOMPARED, mark_inputs
 
@@ -132,3 +133,14 @@ STEPS = {
     10: Step("job.yaml", _job_without_passwords),
 }
 """By the format that each leads to."""
+
+
+def migrated_decision(decision: Record) -> Record:
+    """Up to 0.11, every split had `duplicates: all`. One that dropped clips keeps that way, and so its verdicts.
+
+    The record is inside the decision's table, so this is no step: readers apply it until the decision is saved again.
+    """
+    split = decision["rules"].get(SPLIT)
+    if split and "duplicates" not in split and split["clips"]["dropped_alone"]:
+        split["rule"] = split["rule"] | {"duplicates": "all"}
+    return decision

@@ -432,6 +432,7 @@ def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
             rules[name]["drawn"] = _balance.drawn_fractions(scores, bound.rule.balance, judged.kept)
         if bound.rule.fraction is not None:
             rules[name]["splits"] = _split.counts(scores, bound.rule.fraction, judged.kept, bound.crop)
+            rules[name]["duplicates"] = "all" if bound.rule.all_duplicates else "passing"
         if name == schema.BY_HAND.name:
             stays, chosen = result.total(result.has([r for r in of if not r.drops])), bound.rule.keep + bound.rule.drop
             rules[name]["clips"] |= {"kept": stays[0], "missing": len(chosen) - stays[0] - alone[0]}

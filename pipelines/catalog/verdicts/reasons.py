@@ -328,7 +328,7 @@ def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> l
     if COPIES in of:
         competing = _competing(scores, bounds)
         worse = worse_copies(scores, competing, of[COPIES].crop)
-        if leaks:  # a copy that the split drops must not displace the one in training
+        if leaks and not of[SPLIT].rule.all_duplicates:  # a copy that is dropped must not displace that in training
             worse = (worse & leaks) | worse_copies(scores, competing - leaks, of[COPIES].crop)
     if len(tagged):
         worse |= with_ids(scores, tagged)
@@ -348,15 +348,21 @@ def _kept_by_hand(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
 
 def _competing(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
     """Return the clips that pass the filters. With `copies`, to drop a clip manually must not bring its copy in."""
-    found = first_reasons(scores, bounds)
-    if any(bound.rule.score == COPIES for bound in bounds):
-        found = [reason for reason in found if reason.filter != BY_HAND.name]
-    clips = _passing(scores, found) - (pruned_clips(scores) - _kept_by_hand(scores, bounds))
-    return clips if bounds[0].within is None else clips & as_set(scores, bounds[0].within)
+
+    def find() -> ClipSet:
+        found = first_reasons(scores, bounds)
+        if any(bound.rule.score == COPIES for bound in bounds):
+            found = [reason for reason in found if reason.filter != BY_HAND.name]
+        clips = _passing(scores, found) - (pruned_clips(scores) - _kept_by_hand(scores, bounds))
+        return clips if bounds[0].within is None else clips & as_set(scores, bounds[0].within)
+
+    return remembered(scores, "competing", bounds, find)
 
 
-def eligible_clips(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
-    """Return the clips for which a split drops their near-duplicates in validation."""
+def eligible_clips(scores: Scores, bounds: Sequence[Bound]) -> ClipSet | None:
+    """Return the clips for which a split drops their near-duplicates in validation; None with `duplicates: all`."""
+    if any(bound.rule.all_duplicates for bound in bounds):
+        return None
     return _competing(scores, bounds) | _kept_by_hand(scores, bounds)
 
 
@@ -379,6 +385,8 @@ def copy_contest(scores: Scores, bounds: Sequence[Bound], place: int) -> Contest
     if bound is None:
         return None
     competing, leaks = _competing(scores, bounds), _leaks(scores, bounds)
+    if any(each.rule.all_duplicates for each in bounds):
+        return contest_of(scores, competing, bound.crop, place)
     if not leaks.has(np.array([place]))[0]:
         return contest_of(scores, competing - leaks, bound.crop, place)
     contest = contest_of(scores, competing, bound.crop, place)

@@ -7,6 +7,9 @@ A clip is dropped only for a training clip that passes the filters, so the split
 
 If at least half of a video's clips match one training video, its other clips count as copies where both videos are cut
 at the same times.
+
+With `duplicates: all`, every training clip counts, and such a video is dropped whole. Validation then does not depend
+on the filters, at the price of some footage.
 """
 
 from fractions import Fraction
@@ -61,7 +64,7 @@ def _validation(scores: Scores, fraction: Fraction) -> ClipSet:
     return clips_where(scores, held_out, fraction, step="splitting")
 
 
-def fraction_for(scores: Scores, videos: int, keeps: ClipSet, eligible: ClipSet) -> Fraction:
+def fraction_for(scores: Scores, videos: int, keeps: ClipSet, eligible: ClipSet | None) -> Fraction:
     """A short fraction that leaves validation so many of the videos with a kept clip, and training at least one."""
     with counted_runs(scores, keeps, draws=True):
         draws = scores.con.execute("SELECT DISTINCT draw FROM runs WHERE chosen > 0 ORDER BY 1").fetchnumpy()["draw"]
@@ -84,8 +87,13 @@ def _shortest_between(low: float, high: float) -> Fraction:
     return found
 
 
-def leaking(scores: Scores, fraction: Fraction, eligible: ClipSet) -> ClipSet:
-    """Return the validation clips that have a near-duplicate among the eligible clips of training videos."""
+def leaking(scores: Scores, fraction: Fraction, eligible: ClipSet | None) -> ClipSet:
+    """Return the validation clips that have a near-duplicate among the eligible clips of training videos.
+
+    `eligible` is None for `duplicates: all`.
+    """
+    if eligible is None:
+        return ClipSet(scores.clips, scores.lasting(f"leaking {fraction}", lambda: _all_leaks(scores, fraction).bits))
     shared = scores.lasting(f"on both sides of {fraction}", lambda: _on_both_sides(scores, fraction))
     places, groups = shared["place"].to_numpy(), shared["group"].to_numpy()
     is_held_out = np.asarray(shared["is_held_out"], bool)
@@ -93,12 +101,28 @@ def leaking(scores: Scores, fraction: Fraction, eligible: ClipSet) -> ClipSet:
     return ClipSet.at(scores.clips, [places[is_held_out & np.isin(groups, trained)]])
 
 
-def _on_both_sides(scores: Scores, fraction: Fraction) -> pa.Table:
+def _all_leaks(scores: Scores, fraction: Fraction) -> ClipSet:
+    """Return the validation clips with a near-duplicate in a training video, and the videos that are mostly such."""
+    places, _, is_held_out = _divided_groups(scores, fraction)
+    leaks = ClipSet.at(scores.clips, [places[is_held_out]])
+    copied = f"SELECT hash(video) FROM runs GROUP BY 1 HAVING sum(chosen) >= {_COPY} * sum(clips)"
+    sql = f"SELECT unnest(range(start, start + clips)) AS place FROM runs WHERE hash(video) IN ({copied})"
+    with counted_runs(scores, leaks):
+        batches = scores.con.sql(sql).to_arrow_reader()
+        return leaks | ClipSet.at(scores.clips, (batch["place"].to_numpy() for batch in batches))
+
+
+def _divided_groups(scores: Scores, fraction: Fraction) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
     """Return `place`, `group` and `is_held_out` of the near-duplicates in groups that the split divides."""
     places, groups = scores.once("near-duplicates", lambda: _near_duplicates(scores))
     is_held_out = _validation(scores, fraction).has(places) if len(places) else np.zeros(0, bool)
     is_divided = np.isin(groups, groups[is_held_out]) & np.isin(groups, groups[~is_held_out])
-    places, groups, is_held_out = places[is_divided], groups[is_divided], is_held_out[is_divided]
+    return places[is_divided], groups[is_divided], is_held_out[is_divided]
+
+
+def _on_both_sides(scores: Scores, fraction: Fraction) -> pa.Table:
+    """Return `_divided_groups`, with a further group for each copy that deduplication has missed."""
+    places, groups, is_held_out = _divided_groups(scores, fraction)
     found = [pa.table({"place": places, "group": groups, "is_held_out": is_held_out})]
     if len(places):
         numbers, first = np.unique(groups[~is_held_out], return_index=True)

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 import clipmill
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.files import read_decision, read_rows, store
 from pipelines.commands.decide import _is_outdated
 from pipelines.commands.main import main
 from pipelines.export.shards.write import export
@@ -189,6 +190,24 @@ def test_a_split_keeps_one_copy_whichever_is_better(tmp_path, videos, least_heig
     lost = ids(clips) - ids(clips.filter(rules | SPLIT))
     assert lost == {middling, worst, best if least_height == 1 else small}
     assert len(lost) == len(ids(clips) - ids(clips.filter(rules)))
+
+
+def test_a_split_that_an_earlier_release_saved_keeps_its_verdicts_until_it_is_set_again(tmp_path, videos):
+    (small, large, *_), copy, *_ = videos
+    clips = changed(tmp_path, duplicate_of={copy[0]: small, copy[1]: large}, height={small: 20})
+    dataset, split = Dataset(str(tmp_path)), SPLIT["validation_split"]
+    clips.filter({"height": {"min": 30}, "validation_split": split | {"duplicates": "all"}}).save("old")
+    record, rows = read_decision(dataset, "old"), read_rows(dataset, "old")
+    entry = record["rules"]["validation_split"]
+    del entry["duplicates"], entry["rule"]["duplicates"]
+    store(dataset, record, rows.schema, rows.to_batches())
+
+    for options, lost in (
+        (("--per-source", "9"), {small, *copy}),
+        (("--validation", split["fraction"]), {small, copy[1]}),
+    ):
+        assert run("decide", tmp_path, "--name", "old", *options).exit_code == 0
+        assert ids(clips) - ids(clipmill.open(tmp_path, "old")) == lost
 
 
 def in_shards(folder):
