@@ -20,7 +20,7 @@ from av.video.stream import VideoStream
 
 from curation.clips.check import check_clip
 from curation.clips.clip import ClipSpan, EncodedClip
-from curation.clips.encode import OUR_SPS_ID, Encoded, PieceEncoder, whole_clip_codec
+from curation.clips.encode import OUR_SPS_ID, Encoded, PieceEncoder, keeps_to_rate, whole_clip_codec
 from curation.clips.layout import Layout
 from curation.clips.mp4 import without_user_data
 from curation.clips.mux import Sample, VideoTrack, _filtered, encoded_track, write_mp4
@@ -189,6 +189,7 @@ class Job:
             data = without_user_data(data)
             with suppress(av.error.FFmpegError):  # a bitstream that the filter cannot parse keeps the container's tags
                 data = retagged(data, info)
+                data = with_header_rate(data, info, self.stream.codec_context.framerate)
         # FFmpeg drops the key frame after a splice in HEVC where its count (POC) is that of one of ours that it still
         # holds. A broken link is to forget these, and so FFmpeg does, but too late if its parameter set equals ours.
         spliced = self.codec == "hevc" and layout.start < layout.copy_start < layout.end
@@ -350,3 +351,20 @@ def retagged(data: bytes, info: VideoInfo) -> bytes:
         return data
     description = _FILTERS[info.codec].format(*color, matrix=_VP9_MATRICES[color.colorspace])
     return _filtered(data, info.time_base, description)
+
+
+_NO_RATE_FPS = 1000  # from here on, FFmpeg takes a header's rate for a time base
+
+
+def with_header_rate(data: bytes, info: VideoInfo, stated_fps: Fraction | None) -> bytes:
+    """Return a clip in H.264 whose header states a frame rate, where the source's has only its time base.
+
+    Without one, FFmpeg 5 gives reordered frames no duration, and torchcodec then answers a time with the next frame.
+    """
+    if info.codec != "h264" or (stated_fps or 0) < _NO_RATE_FPS:
+        return data
+    rate = info.nominal_rate
+    if not keeps_to_rate(info):
+        rate = 1 / (int(np.diff(np.unique(info.pts)).min()) * info.time_base)
+    fields_a_second = 2 * rate.limit_denominator(1001)
+    return _filtered(data, info.time_base, f"h264_metadata=tick_rate={fields_a_second}")

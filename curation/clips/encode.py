@@ -205,7 +205,7 @@ class PieceEncoder:
             params = f"{X264_PARAMS}:open-gop=0:scenecut=0:threads=1:lookahead-threads=1"
             # With force-cfr the header states the frame rate, and the frames keep their times. Without it, FFmpeg 5
             # gives reordered frames no duration, and torchcodec then answers a time with the next frame.
-            if _keeps_to_rate(self.info):
+            if keeps_to_rate(self.info):
                 params += ":force-cfr=1"
             params += f":mastering-display={display}" * bool(display) + f":cll={light}" * bool(light)
             if self.splice:
@@ -309,7 +309,7 @@ def _has_slow_avx512() -> bool:
     return cv2.checkHardwareSupport(_AVX512_SKYLAKE) and not cv2.checkHardwareSupport(_AVX512_ICE_LAKE)
 
 
-def _keeps_to_rate(info: VideoInfo) -> bool:
+def keeps_to_rate(info: VideoInfo) -> bool:
     """Return whether no frames are closer than the nominal rate allows. FFmpeg would give such frames the same time."""
     steps = np.diff(np.unique(info.pts)) * float(info.time_base * info.nominal_rate)
     return bool((steps > _LEAST_STEP).all())

@@ -1,8 +1,8 @@
 """Writes one clip as mp4 bytes: samples in, file out, the same bytes every time.
 
 FFmpeg's muxer writes the boxes. Decoding times are made here, from the presentation times alone, because copied and
-re-encoded packets come with clocks of their own: with D the largest reordering delay, the i-th packet is decoded D
-before the i-th frame is shown. The index is then moved to the front, so that a browser can begin at once.
+re-encoded packets come with clocks of their own. The index is then moved to the front, so that a browser can begin at
+once.
 """
 
 import heapq
@@ -122,20 +122,23 @@ def _video_stream(out: OutputContainer, video: VideoTrack) -> VideoStream:
     return stream
 
 
-def decoding_times(pts: np.ndarray) -> np.ndarray:
-    """Decoding times for packets with these presentation times: increasing, and never after them."""
-    shown = np.sort(pts)
-    return shown - max(0, int((shown - pts).max()))
+def decoding_times(pts: np.ndarray, shown_for: np.ndarray) -> np.ndarray:
+    """Decoding times for packets with these presentation times and durations: increasing, and never after them.
+
+    An MP4 stores no durations, and loaders take the step to the next decoding time for one. So that step must be the
+    packet's own duration, also where frames are reordered at a variable rate.
+    """
+    steps = np.cumsum(shown_for) - shown_for
+    return np.asarray(steps - (steps - pts).max())
 
 
 def _timed(video: VideoTrack, stream: VideoStream) -> Iterator[tuple[float, av.Packet]]:
     """(seconds, packet) in decoding order. A unit of the track is 1/denominator, so pts are scaled by the numerator."""
     base = video.time_base
     pts = np.array([sample.pts for sample in video.samples], dtype=np.int64) * base.numerator
-    dts = decoding_times(pts)
     edges = np.append(np.sort(pts), video.end_pts * base.numerator)
     shown_for = edges[np.searchsorted(edges, pts) + 1] - pts
-    shown_for[-1] = edges[-1] - edges[-2]  # of the packet written last, the muxer takes the step in decoding time
+    dts = decoding_times(pts, shown_for)
     unit = Fraction(1, base.denominator)
     for sample, at, decoded, duration in zip(
         video.samples, pts.tolist(), dts.tolist(), shown_for.tolist(), strict=True

@@ -72,7 +72,9 @@ def test_a_smart_clip_is_its_span_and_nothing_else(made: tuple[list[int], list[i
 @given(gops())
 def test_decoding_times_rise_and_never_come_after_showing(made: tuple[list[int], list[int]]) -> None:
     pts = np.argsort(made[1]) * 40
-    dts = decoding_times(pts)
+    shown_for = np.diff(np.sort(pts), append=pts.max() + 1)[np.argsort(np.argsort(pts))]
+    dts = decoding_times(pts, shown_for)
+    assert np.array_equal(np.diff(dts), shown_for[:-1])
     assert (np.diff(dts) > 0).all()
     assert (dts <= pts).all()
     assert (dts == pts).any(), "no later than needed"

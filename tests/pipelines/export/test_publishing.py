@@ -138,6 +138,7 @@ def in_pyav(mp4: bytes) -> tuple[np.ndarray, float]:
     with av.open(io.BytesIO(mp4)) as container:
         stream, frames = container.streams.video[0], list(container.decode(video=0))
         assert (stream.sample_aspect_ratio or 1) == 1
+        assert stream.codec_context.framerate < 1000, "FFmpeg 5 takes a frame's duration from the header"
         assert "DISPLAYMATRIX" not in {kind.name for kind in frames[0].side_data}
         return np.stack([frame.to_ndarray(format="rgb24") for frame in frames]), float(stream.average_rate)
 
