@@ -1,4 +1,4 @@
-"""What went wrong, grouped by reason, with examples: videos that gave no clip, scores that could not be made."""
+"""What went wrong, grouped by reason, with examples: videos that were lost, even in part, and scores that failed."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -19,6 +19,8 @@ from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.page import html, notice, part
 
 _NO_CLIP = "video without a clip"
+_PARTLY_LOST = "video that lost a part"
+_OF_VIDEOS = (_NO_CLIP, _PARTLY_LOST)
 _EXAMPLES = 5
 _VIDEOS = 200  # listed per reason
 
@@ -30,7 +32,7 @@ def read_errors(dataset: OpenDataset, base: str) -> list[dict[str, Any]]:
 
 def show_errors(groups: list[dict[str, Any]]) -> None:
     """Build the page."""
-    inapplicable = [each for each in groups if each["where"] != _NO_CLIP and each["reason"] in NOT_APPLICABLE]
+    inapplicable = [each for each in groups if each["where"] not in _OF_VIDEOS and each["reason"] in NOT_APPLICABLE]
     failures = [each for each in groups if each not in inapplicable]
     if not failures:
         notice("Nothing went wrong: every video gave a clip, and every clip has every score that applies to it.")
@@ -48,24 +50,24 @@ def _show_table(title: str, about: str, groups: list[dict[str, Any]]) -> None:
 
 def _sources(dataset: OpenDataset) -> list[dict[str, Any]]:
     rows = dataset.ask_sources(
-        "SELECT status, coalesce(reason, status), count(*), "
+        "SELECT status = 'ok' AND clips > 0, coalesce(reason, status), count(*), "
         "list({'source_uri': source_uri, 'reason': reason, 'message': message, 'duplicate_of': duplicate_of} "
         f"ORDER BY source_uri)[:{_VIDEOS}] "
-        "FROM sources WHERE status != 'ok' OR clips = 0 GROUP BY 1, 2 ORDER BY 3 DESC, 2"
+        "FROM sources WHERE status != 'ok' OR clips = 0 OR lost_error_s > 0 GROUP BY 1, 2 ORDER BY 3 DESC, 2"
     )
     return [
         {
-            "where": _NO_CLIP,
+            "where": _PARTLY_LOST if has_clips else _NO_CLIP,
             "reason": reason,
             "count": count,
             "examples": [{"text": _about(each), "href": None} for each in examples],
         }
-        for _, reason, count, examples in rows
+        for has_clips, reason, count, examples in rows
     ]
 
 
 def _about(source: dict[str, Any]) -> str:
-    """Why it gave no clip, with its URI in front unless the message has it already."""
+    """What it lost and why, with its URI in front unless the message has it already."""
     uri, why = without_secrets(source["source_uri"]), no_clip_words(source)
     return why if uri in why else f"{uri}: {why}"
 
