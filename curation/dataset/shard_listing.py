@@ -14,6 +14,8 @@ from curation.stored_records import parse_record
 
 FILE = "index.json"
 TAR, INDEX = ".tar", ".index.parquet"
+FORMAT = "format.json"
+"""Beside the shards, unless they have the default format: a later export or job must not undo it."""
 SPLITS = ("train", "validation")
 
 Entry = dict[str, Any]

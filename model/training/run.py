@@ -57,7 +57,7 @@ from model.training.stage import StageTrainer
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
 from model.training.stage_data.stage_shards import forget_clips
-from model.training.stage_data.updates import patterns_of, update_shards, updating
+from model.training.stage_data.updates import check_not_scaled_down, patterns_of, update_shards, updating
 from model.training.step.layout import Footprint, Hardware, Layout
 from model.training.validation import Validation, clips_to_sample
 
@@ -144,8 +144,9 @@ def update_data(config: TrainConfig) -> list[str]:
 
 
 def shards_to_update(config: TrainConfig) -> list[str]:
-    """Return what a run must find up to date. One that has begun keeps the versions that it has."""
+    """Return what a run must find up to date. One that has begun keeps the versions that it has. Raises DataError."""
     if not _has_begun(config):
+        check_not_scaled_down(config)
         return patterns_of(config)
     return [source.url(source.hold) for source in RunData(config.output).without_version(config)]
 

@@ -18,10 +18,12 @@ from glob import has_magic
 
 from curation.dataset.copies import LATENTS_NOTE
 from curation.dataset.made_from import digest, why_export_is_stale, why_stale
+from curation.dataset.shard_listing import FORMAT
 from curation.fetch.input_policy import from_environment
 from curation.fetch.location import expand_braces
 from curation.plural import plural
 from curation.storage.storage import Storage
+from curation.stored_records import DamagedRecord, parse_record
 from model.data.faults import is_passing
 from model.data.origins import latents_note
 from model.data.overlap import lost_and_changed
@@ -34,6 +36,7 @@ from model.training.run_file.data_sources import DataSource, source_of
 log = logging.getLogger("clipmill.train")
 _EXPORT = [sys.executable, "-P", "-m", "pipelines.commands.main", "export"]
 _POLL_S = 1.0
+_NEARLY_AS_LARGE = 0.8  # of the area: models round a size in different ways
 
 Steps = Generator[bool, None, None]
 """Work that yields True about once a second, so that ranks can wait for it together. Closing it ends the work."""
@@ -52,6 +55,29 @@ def patterns_of(config: TrainConfig) -> list[str]:
         patterns += [*data.shards, *data.images, *data.validation]
         patterns += [pattern for each in data.mix for pattern in each.shards]
     return list(dict.fromkeys(patterns))
+
+
+def check_not_scaled_down(config: TrainConfig) -> None:
+    """Raise DataError if a stage would enlarge clips that `clipmill export --size` has made smaller."""
+    for stage in config.stages:
+        patterns = (pattern for each in data_of(config.data, stage).sets for pattern in each.shards)
+        for source in {source_of(pattern)[0] for pattern in patterns}:
+            if source is None or source.hold or not (size := _exported_size(source)):
+                continue
+            if size[0] * size[1] < _NEARLY_AS_LARGE * stage.width * stage.height:
+                command = ["clipmill", "export", source.dataset, "--decision", source.export, "--codec", "auto"]
+                raise DataError(
+                    f"stage {stage.name} has {stage.width}x{stage.height}, but {source} was exported at "
+                    f"{size[0]}x{size[1]}. Lower the stage's size, or restore the clips with `{shlex.join(command)}`"
+                )
+
+
+def _exported_size(source: DataSource) -> list[int] | None:
+    versions = source.versions
+    with suppress(FileNotFoundError, DamagedRecord):  # an export names the damage
+        path = f"{versions.export}/{FORMAT}"
+        return parse_record(dict, versions.storage.read(path), versions.storage.url(path)).get("size")
+    return None
 
 
 def updating(patterns: Iterable[str]) -> Steps:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from curation.advice import Advised
 from curation.clips.delivery import FOR_SHARDS, OutputFormat, Size
+from curation.dataset.shard_listing import FORMAT
 from curation.plural import plural
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
@@ -15,8 +16,6 @@ from pipelines.catalog.dataset import DatasetError
 
 CODECS = ("auto", "stored", "h264")
 QUALITIES = ("source", "high", "compact")
-FORMAT = "format.json"
-"""Beside the shards, unless they have the default format: a later export or job must not undo it."""
 _MAX_SIDE_PX, _MAX_FPS = 8192, 240
 
 

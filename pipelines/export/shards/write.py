@@ -52,7 +52,7 @@ import pyarrow.parquet as pq
 from curation.clips.delivery import AS_STORED, FOR_SHARDS, OutputFormat
 from curation.dataset import schema, shard_summary
 from curation.dataset.made_from import OF_SHARDS, made_from, record_export
-from curation.dataset.shard_listing import add_version, check_format, totals, write_listing
+from curation.dataset.shard_listing import FORMAT, add_version, check_format, totals, write_listing
 from curation.dataset.versions import Versions
 from curation.rules.repairs import limit_of, repairs_of
 from curation.rules.rules import read_share
@@ -74,7 +74,7 @@ from pipelines.export.shards.card import OVERRIDE, write_card_of
 from pipelines.export.shards.keys import KEYS, record_keys
 from pipelines.export.shards.layout import GROUPS, MARKER, ShardLimits, appends, write_summary
 from pipelines.export.shards.named_versions import verify_versions
-from pipelines.export.shards.video_format import FORMAT, chosen_format, codec_warnings
+from pipelines.export.shards.video_format import chosen_format, codec_warnings
 from workers.tasks import each
 
 ERRORS: pa.Schema = pa.schema(

@@ -15,7 +15,7 @@ from model.data.shards import DataError
 from model.data.table import SampleTable
 from model.training.launch.failures import Interrupted
 from model.training.launch.signals import StopRequest
-from model.training.run import run, update_data
+from model.training.run import run, shards_to_update, update_data
 from model.training.stage_data import updates
 from model.training.stage_data.updates import update_shards
 from model.training.tools.precompute import precompute
@@ -81,6 +81,16 @@ def test_the_trainers_commands_update_the_shards(root, tmp_path, monkeypatch, co
     arguments = [str(root), "--mini"] if command == "recipe" else [written(tmp_path, config_of(root, tmp_path / "run"))]
     assert CliRunner().invoke(train, [command, *arguments]).exit_code == 0
     assert in_shards(root / "shards/default") == kept
+
+
+def test_a_new_run_does_not_enlarge_clips_that_an_export_has_scaled_down(root, tmp_path):
+    export(str(root), "default", size=(16, 16))
+    config = config_of(root, tmp_path / "run")
+    larger = replace(config, stages=(replace(config.stages[0], width=64, height=32),))
+    with pytest.raises(DataError, match=r"exported at 16x16.*--codec auto"):
+        run(larger)
+    export(str(root), "default", codec="auto")
+    assert shards_to_update(larger)
 
 
 def test_batches_have_the_corrected_captions_also_behind_a_wildcard(root):
