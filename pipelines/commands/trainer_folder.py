@@ -58,9 +58,10 @@ _OPTIONS = {
     ),
     "max_sizes": click.option(
         "--max-sizes",
-        type=click.IntRange(1),
+        type=click.IntRange(0),
         metavar="N",
-        help="At most N sizes, for fuller buckets. A clip may then lose 45 % of its image, not 10 %.",
+        help="At most N sizes, for fuller buckets. A clip may then lose 45 % of its image, not 10 %. 0: no limit.  "
+        "[default: as in the folder, else 0]",
     ),
     "real_size": click.option(
         "--real-size", is_flag=True, help="Size enlarged and soft clips by their real resolution."

@@ -247,8 +247,8 @@ def _plan_piece_captions(found: ExportPlan, dataset: Dataset, order: Order) -> N
 
 def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Sizing:
     """What is asked, else the size that the folder was written with."""
-    if order.max_sizes is not None and (order.max_sizes < 1 or order.exact_size is not None):
-        raise DatasetError("--max-sizes takes a number from 1 up, and does not go with --exact-size")
+    if order.max_sizes is not None and (order.max_sizes < 0 or order.exact_size is not None):
+        raise DatasetError("--max-sizes takes a number from 0 up, and does not go with --exact-size")
     step = model.size_step_px
     if order.size is not None and math.prod(order.size) < step * step:
         raise DatasetError(f"the size is too small: {order.trainer} takes at least {step}x{step} for {model.name}")
@@ -262,7 +262,8 @@ def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Siz
     earlier = Sizing.parse(record.sizing) if record.files and record.sizing else Sizing(model.size)
     stays_exact = earlier.exact and order.size is None and order.max_sizes is None
     is_real = order.real_size or (earlier.real and order.size is None)
-    asked = Sizing(order.size or earlier.size, stays_exact, order.max_sizes, trainer.full_buckets, real=is_real)
+    most = earlier.most if order.max_sizes is None else order.max_sizes or None
+    asked = Sizing(order.size or earlier.size, stays_exact, most, trainer.full_buckets, real=is_real)
     return replace(asked, placed=_placed(record)) if _keeps_sizes(record, asked) else asked
 
 

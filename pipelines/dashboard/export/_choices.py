@@ -13,7 +13,7 @@ from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.run import Order, place
 from pipelines.trainers.sizes import Size
 
-EXACT = "exact"
+EXACT, AS_NEEDED = "exact", "0"
 
 
 class Choices(BaseModel):
@@ -24,7 +24,7 @@ class Choices(BaseModel):
     model: str = ""
     size: str = ""
     sizes: str = ""
-    """The most sizes, or `EXACT`."""
+    """The most sizes, `EXACT` or `AS_NEEDED`; empty for those of the folder."""
     frames: str = ""
     caption: str = ""
     trigger: str = ""
@@ -54,7 +54,7 @@ class Choices(BaseModel):
             lengths=tuple(_number("Frames", each) for each in self.frames.replace(",", " ").split()) or None,
             size=None if is_exact else size,
             exact_size=size if is_exact else None,
-            max_sizes=_number("Number of sizes", self.sizes) if self.sizes and not is_exact else None,
+            max_sizes=None if is_exact else _max_sizes(self.sizes),
             even_motion=self.even_motion,
             batch_size=_number("Batch size", self.batch_size) if self.batch_size.strip() else None,
             split=self.split,
@@ -88,7 +88,7 @@ def command(dataset: Dataset, order: Order, folder: Path | str, has_template: bo
         "--model": order.model,
         "--size": order.size and "x".join(map(str, order.size)),
         "--exact-size": order.exact_size and "x".join(map(str, order.exact_size)),
-        "--max-sizes": order.max_sizes,
+        "--max-sizes": None if order.max_sizes is None else str(order.max_sizes),
         "--frames": order.lengths and ",".join(map(str, order.lengths)),
         "--caption": order.caption,
         "--trigger": order.trigger,
@@ -111,6 +111,12 @@ def _number(field: str, text: str) -> int:
     if not re.fullmatch(r"[1-9][0-9]{0,5}", text.strip()):
         raise DatasetError(f"{field}: {text!r} is not a whole number from 1 up")
     return int(text)
+
+
+def _max_sizes(text: str) -> int | None:
+    if text == AS_NEEDED:
+        return 0
+    return _number("Number of sizes", text) if text else None
 
 
 def _size(text: str) -> Size | None:

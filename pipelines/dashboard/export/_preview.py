@@ -16,6 +16,7 @@ from pipelines.catalog.tables.media import clip_media
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import drawn_mask, for_player
 from pipelines.dashboard.common.delivered_media import plain_codec
+from pipelines.dashboard.export._choices import AS_NEEDED
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.plan import (
     DELETED,
@@ -193,7 +194,7 @@ def _fix(plan: ExportPlan, reason: str, clips: list[LeftOut]) -> Fix:
     if reason.startswith(TINY):
         return Fix("To export one anyway, click it and press None under Crop.")
     if reason.startswith(NO_SHARED_SIZE) or (reason.startswith(TOO_SMALL) and plan.sizing and plan.sizing.exact):
-        return Fix(button="Use as many sizes as needed", field="sizes")
+        return Fix(button="Use as many sizes as needed", field="sizes", value=AS_NEEDED)
     if reason.startswith(TOO_SMALL):
         return Fix("The model takes no smaller frames.")
     return Fix("Choose that split to export it, into a folder of its own.")

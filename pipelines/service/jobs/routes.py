@@ -105,7 +105,7 @@ class ExportIn(BaseModel):
     )
     trigger: str = Field("", description="Put before every caption.", max_length=1000)
     frames: list[int] | None = Field(None, description="Lengths of the clips.", min_length=1, max_length=10)
-    max_sizes: int | None = Field(None, description="Fewer, fuller buckets; crops up to 45 %, not 10 %.", ge=1)
+    max_sizes: int | None = Field(None, description="Fewer, fuller buckets; crops up to 45 %, not 10 %.", ge=0)
     even_motion: bool = Field(False, description="Interpolate frames where the model's frame rate would cause judder.")
     batch_size: int | None = Field(None, description="simpletuner: smaller buckets are repeated.", ge=1)
     caption_template: str | None = Field(None, description="Fields in braces, or model.", max_length=1000)

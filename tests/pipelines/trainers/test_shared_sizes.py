@@ -149,6 +149,12 @@ def test_a_folder_with_four_shared_sizes_keeps_them_and_says_what_they_cost(doze
     assert "export to a new one" in " ".join(preview(dozen, Order("musubi-tuner", "all"), tmp_path).notes)
 
 
+def test_a_folder_remembers_its_number_of_sizes(dozen: Dataset, tmp_path: Path) -> None:
+    with_record(dozen, tmp_path, "all", max_sizes=4)
+    assert planned(dozen, tmp_path) == planned(dozen, max_sizes=4) != planned(dozen)
+    assert planned(dozen, tmp_path, max_sizes=0) == planned(dozen)
+
+
 def test_an_exact_size_crops_every_shape_and_leaves_out_smaller_clips(tmp_path: Path) -> None:
     dataset = dataset_of(tmp_path / "data", DOZEN)
     plan = preview(dataset, Order("musubi-tuner", "all", exact_size=(640, 480)))
