@@ -20,6 +20,10 @@ def test_damage_that_was_cut_out_is_listed(tmp_path):
     damage = {"reason": "damaged_frames", "message": "2.0 s cut out", "lost_error_s": 2.0}
     pq.write_table(pa.Table.from_pylist([first | damage, *others], table.schema), path)
 
-    (group,) = (each for each in read_errors(OpenDataset("videos", Dataset(str(root))), "") if "lost" in each["where"])
-    assert (group["reason"], group["count"]) == ("damaged_frames", 1)
+    (group,) = (
+        each
+        for each in read_errors(OpenDataset("videos", Dataset(str(root))), "")
+        if each["reason"] == "damaged_frames"
+    )
+    assert (group["where"], group["count"]) == ("video that lost a part", 1)
     assert group["examples"][0]["text"].endswith(".mp4: 2.0 s cut out")
