@@ -17,7 +17,6 @@ from curation.plural import plural
 from curation.rules.rules import Rule, Rules, RulesError, write_share
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.selection.clips import Clips
 
 LEAST_HELD_OUT = 4
 _FILMS_HELD_OUT = 16  # at least so many give the held-out clips, where there are enough
@@ -130,11 +129,10 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
 
     Raises:
         RulesError: no clip of the dataset has that score.
-        DatasetError, SchemaError: as `pipelines.selection.clips.open_clips`.
+        DatasetError, SchemaError: as `Catalog.now`.
     """
-    clips = Clips(open_catalog(dataset))
-    scores = clips.catalog.now().with_all_scores()
-    scores.read(score.name for score in scores.known)
+    catalog = open_catalog(dataset)
+    scores = catalog.now().with_all_scores()
     asked, _, better = axis.partition(":")
     name = AXES.get(asked, asked)
     candidates = [*scores.known, *(scores.score(name) for each in scores.filterable if each.name == name)]
@@ -154,5 +152,5 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
     for share in SHARES:
         rule = Rule(name, **{f"drop_{bad}": share}, frames=frames)  # type: ignore[arg-type]
         label = write_share(share).removesuffix("%") if share else "all"
-        made.append(clips.decide(Rules((rule,)), f"ablate-{axis.replace(':', '-')}-{label}"))
+        made.append(catalog.decide(Rules((rule,)), f"ablate-{axis.replace(':', '-')}-{label}"))
     return made

@@ -14,6 +14,7 @@ from curation.fetch.member import file_name
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scorers.transcript.writing import clip_transcript
 from curation.url_secrets import public
+from pipelines.api.clips import Clips, clips_of
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.clip_list import places_of
@@ -33,7 +34,6 @@ from pipelines.commands.decide import as_table, plainly
 from pipelines.commands.find import _MIN_PROBABILITY, _MIN_SIMILARITY
 from pipelines.search.find import finder_of, read_columns
 from pipelines.selection import listing
-from pipelines.selection.clips import Clips, open_clips
 from pipelines.selection.conditions import MANUAL
 from pipelines.selection.steps import Where
 
@@ -81,7 +81,7 @@ class _Selection(NamedTuple):
 
 
 def _select(path: str, decision: str | None = None, **asked: Any) -> _Selection:
-    everything, name = open_clips(path), decision or "default"
+    everything, name = clips_of(path), decision or "default"
     if asked.get("search"):
         finder_of(everything.catalog.now(), say=lambda line: click.echo(line, err=True))
     is_judged = bool(decision or name in everything.decisions or asked.get("verdict"))
@@ -332,14 +332,14 @@ def _transcript(dataset: str, clip_id: str, text: str) -> None:
 
 
 def _set_text(dataset: str, field: str, clip_id: str, text: str) -> None:
-    snapshot = open_clips(dataset).catalog.now()
+    snapshot = clips_of(dataset).catalog.now()
     scores = snapshot
     originals = listing.originals(scores, places_of(scores, [clip_id]), field)
     _report(manual_edits.set_texts(snapshot.edits, field, {clip_id: text}, originals))
 
 
 def _journal(path: str) -> Edits:
-    return open_clips(path).catalog.edits.refresh()
+    return clips_of(path).catalog.edits.refresh()
 
 
 @edit.command("undo")

@@ -9,12 +9,12 @@ import pyarrow.compute as pc
 from curation.clips.correction import correction_of
 from curation.dataset.schema import scores_of
 from curation.plural import plural
+from pipelines.api.clips import Clips, clips_of, editing_crop_limit
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.catalog.rows.journal import conflict_warnings
 from pipelines.catalog.words.reasons import reasons_words
 from pipelines.choices import corrections
 from pipelines.commands.decide import plainly
-from pipelines.selection.clips import Clips, editing_crop_limit, open_clips
 
 WHOLE_VIDEOS = click.option("--whole-videos", is_flag=True, help="Also all other clips of the video, and later ones.")
 
@@ -30,7 +30,7 @@ def _trim(dataset: str, clip_id: str, start: float | None, end: float | None) ->
 
     Times are seconds in the stored clip, also after an earlier trim, and go to the nearest frame.
     """
-    clips = open_clips(dataset)
+    clips = clips_of(dataset)
     _report(clips, corrections.trim(clips.catalog, clip_id, start, end, editing_crop_limit(clips)))
 
 
@@ -41,7 +41,7 @@ def _trim(dataset: str, clip_id: str, start: float | None, end: float | None) ->
 @plainly
 def _split(dataset: str, clip_id: str, at: float) -> None:
     """Make two clips of one. The first keeps the id."""
-    clips = open_clips(dataset)
+    clips = clips_of(dataset)
     _report(clips, corrections.split(clips.catalog, clip_id, at))
 
 
@@ -51,7 +51,7 @@ def _split(dataset: str, clip_id: str, at: float) -> None:
 @plainly
 def _join(dataset: str, clip_ids: tuple[str, str]) -> None:
     """Make one clip of two neighbours, across a false cut. It has the earlier one's id."""
-    clips = open_clips(dataset)
+    clips = clips_of(dataset)
     _report(clips, corrections.join(clips.catalog, *clip_ids))
 
 
@@ -67,7 +67,7 @@ def _crop(dataset: str, clip_id: str, rectangle: str, whole_videos: bool) -> Non
     RECTANGLE is LEFT,TOP,RIGHT,BOTTOM as fractions of the stored frame, such as 0,0,0.5,1 for its left half; `none`
     for the whole frame; or `auto` to leave the crop to the decision again.
     """
-    clips, sides = open_clips(dataset), parse_rectangle(rectangle)
+    clips, sides = clips_of(dataset), parse_rectangle(rectangle)
     if whole_videos:
         _report(clips, corrections.crop_videos(clips.catalog, [clip_id], sides, editing_crop_limit(clips)))
     else:

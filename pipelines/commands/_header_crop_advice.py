@@ -5,11 +5,11 @@ from itertools import islice
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from pipelines.api.clips import clips_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.header_crops import encoded_pixels
 from pipelines.export.shards.video_format import has_header_crops
 from pipelines.report.costs import read_cpu_time
-from pipelines.selection.clips import open_clips
 from pipelines.spec import Spec
 from pipelines.store.commit import TIMINGS
 
@@ -24,7 +24,7 @@ def header_crop_lines(dataset: Dataset, spec: Spec, sources: pa.Table) -> list[s
     least_s = max(_LEAST_S, _LEAST_FRACTION * total_s)
     if spent.shards_s < least_s or spec.shards.header_crop != "auto" or has_header_crops(dataset.storage, name):
         return []
-    pixels = encoded_pixels(clip.delivery for clip in islice(open_clips(dataset, name), _SAMPLED_CLIPS))
+    pixels = encoded_pixels(clip.delivery for clip in islice(clips_of(dataset).decision(name), _SAMPLED_CLIPS))
     saved_s = spent.shards_s * (1 - pixels.remaining / pixels.without) if pixels.without else 0.0
     if saved_s < least_s:
         return []

@@ -19,13 +19,13 @@ from pipelines.ablation import page, raters
 from pipelines.ablation.page import FEW_FILMS
 from pipelines.ablation.study import Asked, Outcome, Study, StudyError, prepare, run
 from pipelines.ablation.trials import Progress, Start, TrialError, is_done, start_here, start_on_ray
+from pipelines.api.clips import clips_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import check_name, read_decision
 from pipelines.catalog.words.formatting import clock, count, counted
 from pipelines.commands.decide import ablate_command, as_table, plainly
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.resources.share import NOTHING, Claim, Need
-from pipelines.selection.clips import open_clips
 
 
 @click.command("ablate", context_settings={"help_option_names": ["-h", "--help"]})
@@ -198,7 +198,7 @@ def _saved(study: Study, outcomes: list[Outcome], name: str) -> str:
     chosen = [each.comparison.subsets[each.best] for each in outcomes if each.best is not None]
     if not chosen:
         return f"decision {name} is not saved: there is nothing to recommend"
-    clips = open_clips(study.asked.dataset)
+    clips = clips_of(study.asked.dataset)
     known = clips.catalog.now().filterable
     saved = [parse_rules(read_decision(clips.dataset, each), scores=known) for each in chosen]
     rules = {rule.score: rule for each in saved for rule in each.rules}

@@ -8,6 +8,7 @@ import click
 from curation.fetch.member import file_name
 from curation.fetch.path_option import LocalPath
 from curation.url_secrets import public
+from pipelines.api.clips import clips_of
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.words.formatting import clock
@@ -15,7 +16,6 @@ from pipelines.choices.clip_changes import changing
 from pipelines.choices.writes import save_set
 from pipelines.commands.decide import as_table, plainly
 from pipelines.search.find import Question, finder_of, is_clip_id, told
-from pipelines.selection.clips import open_clips
 
 _TOLD = ("clip_id", "source_uri", "start_s", "duration_s")
 _MIN_PROBABILITY = click.option(
@@ -79,7 +79,7 @@ def command(
         from pipelines.commands._on_cluster import on_cluster
 
         click.get_current_context().with_resource(on_cluster(address))
-    opened = open_clips(dataset)
+    opened = clips_of(dataset)
     if name is not None:  # what is saved is found among the clips that are there then
         click.get_current_context().with_resource(changing(opened.dataset))
     snapshot = opened.catalog.now()

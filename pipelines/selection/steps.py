@@ -4,7 +4,9 @@ A recipe names no row, so it can be pickled, and evaluated again when the datase
 """
 
 import hashlib
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, ClassVar, Protocol
 
 import numpy as np
@@ -12,9 +14,11 @@ import pyarrow as pa
 
 from curation.dataset.schema import FOUND
 from curation.rules.choices import choices_of, with_changes
+from curation.rules.repairs import limit_of
 from curation.rules.rules import Rule, Rules, parse_rules
 from curation.rules.sampling_rules import SPLIT
 from pipelines.catalog.decisions.files import bounds_of, read_decision, record_and_parts
+from pipelines.catalog.queries import clip_columns
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
 from pipelines.catalog.queries.saved_verdicts import kept_clips
 from pipelines.catalog.scores.by_part import clips_where, select_clips
@@ -22,10 +26,13 @@ from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.decide import judge, resolve
+from pipelines.catalog.verdicts.reasons import crop_limit
 from pipelines.catalog.verdicts.split import SPLITS, VALIDATION, held_out
 from pipelines.choices.writes import write_set
 from pipelines.search.find import finder_of
 from pipelines.selection import listing
+
+_TABLE_ROWS = 1 << 17  # of one of `tables`: a file's
 
 
 class Selected:
@@ -53,6 +60,28 @@ class Selected:
     def places(self) -> np.ndarray:
         """The places of all its clips, which take 8 bytes each."""
         return self._clips.places if isinstance(self._clips, ClipList) else self._clips
+
+    def crop_limit(self, snapshot: Snapshot) -> float | None:
+        """Return the largest `crop_loss` with which its clips are cropped; None without `crop: auto`."""
+        if self.record:
+            return limit_of(self.record)
+        if not self.rules.crop:
+            return None
+        rule = next(rule for rule in self.rules.rules if rule.score == "crop_loss")
+        return crop_limit(resolve(snapshot, Rules((rule,), crop=True)))
+
+    def reader(
+        self, snapshot: Snapshot, columns: Sequence[str] | None, stored: bool
+    ) -> Callable[[np.ndarray], pa.Table]:
+        """Return what gives these columns of the clips at some places. Raises KeyError."""
+        wanted = clip_columns.checked(snapshot, columns)
+        if stored:
+            return partial(clip_columns.table, snapshot, wanted=wanted)
+        return partial(clip_columns.delivered_table, snapshot, wanted=wanted, limit=self.crop_limit(snapshot))
+
+    def tables(self, snapshot: Snapshot, columns: Sequence[str] | None, stored: bool) -> Iterator[pa.Table]:
+        """Return these columns of its clips, one table after the other. Raises KeyError."""
+        return map(self.reader(snapshot, columns, stored), self.clips_in(snapshot).batches(_TABLE_ROWS))
 
 
 class Step(Protocol):

@@ -14,13 +14,14 @@ from curation.clips.mask import mask_between
 from curation.fetch.content_credentials import SOURCE_TYPE
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.plural import plural
-from curation.rules.repairs import masks_overlays
+from curation.rules.repairs import limit_of, masks_overlays
 from curation.scorers.captions.kinds import CAPTIONS, clip_caption
 from curation.scorers.transcript import writing
 from curation.url_secrets import has_secrets
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.missing_captions import caption_command, missing_captions_note
+from pipelines.catalog.queries import clip_columns
 from pipelines.catalog.rows.corrected_times import delivered_columns
 from pipelines.export.kept import secrets_warning
 from pipelines.trainers import sizes
@@ -265,7 +266,7 @@ def plan(
         DatasetError: there is no such decision, or no clip of it can be exported: which, and what to do.
     """
     exported = open_kept(dataset, decision)
-    stored = exported.clips.columns
+    stored = clip_columns.names(exported.snapshot)
     spoken = (*writing.COLUMNS, writing.EDITED) if model and model.makes_audio else ()
     columns = [name for name in (*_OPTIONAL_COLUMNS, SOURCE_TYPE, OPT_OUT, *spoken) if name in stored]
     rows = _rows(exported, split, [*columns, *(template.columns(stored) if template else ())])
@@ -312,16 +313,15 @@ def _whole(row: Mapping[str, Any]) -> Piece:
 
 def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, Any]]:
     """The kept clips in order of their ids, in the size and rate that their `_delivery` gives."""
-    decision, limit = exported.record["name"], exported.clips.crop_limit
-    if not len(exported.clips):
+    decision, limit = exported.record["name"], limit_of(exported.record)
+    if not len(exported.selected.clips_in(exported.snapshot)):
         raise NothingKept(
             f"decision {decision!r} keeps no clip: decide with wider rules (clipmill decide), or export another"
         )
     rows = []
-    for side, clips in (exported.splits() or {"train": exported.clips}).items():
-        for row in clips.to_arrow(list(dict.fromkeys([*_COLUMNS, *columns])), stored=True).to_pylist():
-            delivery = plan_delivery(row, limit, masks=masks_overlays(exported.record))
-            rows.append(row | delivered_columns(row, delivery) | {"_delivery": delivery, "_split": side})
+    for side, row in exported.rows(list(dict.fromkeys([*_COLUMNS, *columns]))):
+        delivery = plan_delivery(row, limit, masks=masks_overlays(exported.record))
+        rows.append(row | delivered_columns(row, delivery) | {"_delivery": delivery, "_split": side})
     if not any(row["_split"] == split for row in rows):
         raise NothingKept(f"decision {decision!r} has no clip in the split {split!r}; see its rule validation_split")
     return sorted(rows, key=lambda row: row["clip_id"])

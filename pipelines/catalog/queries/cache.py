@@ -6,10 +6,13 @@ import weakref
 from pathlib import Path
 from typing import Any
 
+from curation.rules.rules import Rules
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.files import write_decision
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.stamps import current_files
+from pipelines.catalog.transaction import transaction
 
 
 class Catalog:
@@ -38,6 +41,11 @@ class Catalog:
             if known is None or not known.files or known.files != current_files(self.dataset, self.edits):
                 known = self._snapshot = Snapshot(self.dataset, self.edits)
             return known
+
+    def decide(self, rules: Rules, name: str, seen: Rules | None = None) -> dict[str, Any]:
+        """Save a decision on the clips of now, and return its record. `seen`: as for `write_decision`."""
+        with self.lock, transaction(self.dataset):
+            return write_decision(self.dataset, self.now(), rules, name, seen)
 
     def close(self) -> None:
         """Free the snapshot's memory; `now` reads it again."""

@@ -46,6 +46,7 @@ class Database:
     def __init__(self, dataset: Dataset) -> None:
         self._dataset = dataset
         self._folder = tempfile.TemporaryDirectory(prefix="clipmill-")
+        weakref.finalize(self, self._folder.cleanup)  # left to itself, it warns when it is collected
         self._opening = threading.Lock()
         self._by_thread: dict[int | None, duckdb.DuckDBPyConnection] = {}  # None: the one that the others are made of
         weakref.finalize(self, self._by_thread.clear)  # also at exit, where DuckDB reports a live one as leaked

@@ -74,7 +74,7 @@ def correct(
     whole_videos: bool,
 ) -> corrections.Corrected:
     """One of `CORRECTIONS`. A split's second part begins at `start_s`."""
-    catalog, limit = browser.data.shown, crop_limit(browser.bounds)
+    catalog, limit = browser.data.catalog, crop_limit(browser.bounds)
     needed = 2 if action == "join" else 1
     if len(clip_ids) != needed:
         raise DatasetError(f"{action} takes {needed} of the clips, not {len(clip_ids)}")

@@ -162,7 +162,7 @@ def _choose(browser: Browser, choices: dict[str, Any]) -> dict[str, Any]:
     view, message = browser.view, manual_edits.choice_words(choices)
     if view.saved or not (view.rules.rules or browser.data.decisions()):
         name = view.saved or "default"
-        scores = browser.data.clips.catalog.now()
+        scores = browser.data.catalog.now()
         _, before, warning = manual_edits.choose(browser.data.dataset, scores, name, choices)
         answer = {"decision": name, "message": "; ".join(filter(None, (f"{message} in decision {name}", warning)))}
     else:

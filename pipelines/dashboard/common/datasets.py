@@ -1,7 +1,7 @@
 """The open datasets of a dashboard, and the queries that its pages run on them.
 
-Each is a `pipelines.selection.clips.Clips`. Pages name clips by their places, so a page or a request is `pinned` to one
-snapshot of it until `refresh`: under a running job, every query would have another.
+Pages name clips by their places, so a page or a request is `pinned` to one snapshot until `refresh`: under a running
+job, every query would have another.
 """
 
 import copy
@@ -16,7 +16,7 @@ from curation.rules.choices import choices_of, with_changes
 from curation.rules.rules import Rule, Rules, parse_rules
 from curation.storage.store_cache import as_listed, forget_listings
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import bounds_of, outdated
+from pipelines.catalog.decisions.files import bounds_of, names, outdated
 from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.rows.parts import is_large
@@ -38,7 +38,6 @@ from pipelines.choices.writes import save_set
 from pipelines.report.cards import sides_of
 from pipelines.report.page import sources_of
 from pipelines.search.find import Finder, Found, finder_of, told
-from pipelines.selection.clips import Clips
 
 _MOST_ROWS = 1000  # of a dataset, about 10 kB each
 _FOLLOWS_AFTER = 5  # times as long as it took to open, a large dataset is opened again for a running job's new clips
@@ -89,9 +88,8 @@ class OpenDataset:
     def __init__(self, name: str, dataset: Dataset) -> None:
         self.name = name
         self.dataset = dataset
-        self.clips = Clips(open_catalog(dataset))
-        self.shown = self.clips.catalog
-        self.lock = self.clips.catalog.lock
+        self.catalog = open_catalog(dataset)
+        self.lock = self.catalog.lock
         self._snapshot: Snapshot | None = None
         self._shared = self
         self._next_look_at = 0.0
@@ -108,11 +106,11 @@ class OpenDataset:
     def close(self) -> None:
         """Let go of the memory; the next query opens it again."""
         self._snapshot = None
-        self.shown.close()
+        self.catalog.close()
 
     def decisions(self) -> list[str]:
         """Names of the decisions there are."""
-        return self.clips.decisions
+        return names(self.dataset)
 
     def files(self) -> dict[str, tuple[Any, ...]]:
         """The Parquet files there are now, each with what is different once it is replaced; they change while a job
@@ -142,7 +140,7 @@ class OpenDataset:
             open_for_reading(self.dataset)
             snapshot = shared._snapshot
             if snapshot is None or began >= shared._next_look_at or not snapshot.is_readable():
-                snapshot = self.shown.now()
+                snapshot = self.catalog.now()
             if snapshot is not shared._snapshot:
                 statistics.intake_of(snapshot.with_all_scores())  # now, while its files are there
                 if snapshot.sample_stride:
@@ -282,7 +280,7 @@ class OpenDataset:
         with self.lock, showing(show):
             known = self.refresh().filterable
             seen = parse_rules(began, scores=known) if began and began["name"] == name else None
-            return self.clips.decide(rules, name, seen=seen)
+            return self.catalog.decide(rules, name, seen)
 
     def prepare_finding(self) -> None:
         """Open what searches need: a while with a million clips, in which others are answered."""

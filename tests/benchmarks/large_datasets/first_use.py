@@ -99,8 +99,8 @@ def shards(clips: int) -> None:
     import pyarrow.parquet as pq
 
     from curation.dataset.segment import parquet_bytes
+    from pipelines.api.clips import clips_of
     from pipelines.export.shards.write import export
-    from pipelines.selection.clips import open_clips
     from tests.benchmarks.large_datasets import many_clips
 
     with tempfile.TemporaryDirectory() as folder:
@@ -112,7 +112,7 @@ def shards(clips: int) -> None:
         last.unlink()
         spent = []
         for _ in range(2):
-            open_clips(folder).decide({"motion.coarse": {"min": 0.0}})
+            clips_of(folder).decide({"motion.coarse": {"min": 0.0}})
             with timed() as cost:
                 index = export(folder, "default", layout="append")
             spent.append(cost.cpu_s)

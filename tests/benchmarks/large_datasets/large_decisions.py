@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
+from pipelines.api.clips import Clips
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.scores import part_tasks, snapshot
 from pipelines.report.page import write_report
-from pipelines.selection.clips import Clips
 from tests.benchmarks.harness import new_parser, peak_gib, timed
 
 NAME = "default"

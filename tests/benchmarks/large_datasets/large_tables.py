@@ -31,6 +31,7 @@ from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.scorers.duplicates.neighbours import MATCH, PER_CLUSTER, centroids_in_groups
 from curation.storage.storage import Storage
+from pipelines.api.clips import clips_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables import _clip_files
 from pipelines.changes.merging import merge
@@ -39,7 +40,6 @@ from pipelines.job import closing
 from pipelines.job.output import open_output
 from pipelines.job.status.live import Progress
 from pipelines.job.steps import Job
-from pipelines.selection.clips import open_clips
 from pipelines.spec import Spec, parse_spec
 from pipelines.store import commit, duplicates
 from pipelines.store.commit import ROWS_PER_FILE
@@ -166,7 +166,7 @@ def shards(root: Path, count: int) -> None:
     """A file of `clips/` gives 100 shards, as a real one does. Only the summary depends on the clips of a shard."""
     with patch.multiple(many_clips, ROWS_PER_FILE=100 * SHARD_CLIPS, MEDIA_ABOVE=-1):
         many_clips.write_dataset(root, count * SHARD_CLIPS)
-    open_clips(root).decide({})
+    clips_of(root).decide({})
     with patch.object(shard_summary, "FROM_SHARDS", 0), timed(f"exporting {count} shards", count, "shard"):
         index = export(str(root), "default", shard_clips=SHARD_CLIPS)
     assert (len(index["shardlist"]), index["errors"]) == (count, 0)

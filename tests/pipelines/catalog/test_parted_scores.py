@@ -20,6 +20,7 @@ from hypothesis import strategies as st
 from curation.dataset.column_reader import ColumnReader, SchemaError
 from curation.dataset.schema import SOURCES
 from curation.rules.rules import RulesError, parse_rules
+from pipelines.api.clips import clips_of
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions import _parts
 from pipelines.catalog.decisions.diff import diff
@@ -41,7 +42,6 @@ from pipelines.changes.removal.remove import Incomplete, remove_videos
 from pipelines.commands import _on_cluster
 from pipelines.commands.decide import decide_command
 from pipelines.report.page import write_report
-from pipelines.selection.clips import open_clips
 from tests.pipelines.catalog.awkward import RULES, awkward_dataset
 from tests.pipelines.job.kill_points import before_each_change
 from tests.pipelines.many_files import table_sizes
@@ -101,7 +101,7 @@ def test_many_parts_give_the_decision_and_statistics_of_one(
     root = tmp_path_factory.mktemp("property") / "whole"
     ids = awkward_dataset(root, seed)
     manual = {"by_hand": {"keep": [*ids[::17], "gone"], "drop": ids[5::17]}} if is_manual else {}
-    assert_same_both_ways(root, lambda path: open_clips(path).decide(rules | manual))
+    assert_same_both_ways(root, lambda path: clips_of(path).decide(rules | manual))
 
 
 def remove_a_video(root: Path) -> None:
@@ -114,7 +114,7 @@ def test_corrections_choices_and_removals_give_the_same_in_parts(tmp_path: Path,
     ids = awkward_dataset(tmp_path / "whole", 3, media=True)
 
     def work(root: Path) -> None:
-        clips = open_clips(root)
+        clips = clips_of(root)
         clips.decide({name: RULES[name][0] for name in ("motion.coarse", "copies", "validation_split")})
         clips[10:12].drop()
         if is_outdated:
@@ -165,7 +165,7 @@ def test_the_next_process_reads_the_sum_of_the_parts_surveys(large: Path, monkey
 
 def files_read(root: Path, rules: dict[str, Any]) -> set[str]:
     with patch.object(parts.ClipPart, "read", autospec=True, side_effect=parts.ClipPart.read) as read:
-        open_clips(root).decide(rules)
+        clips_of(root).decide(rules)
     return {call.args[0].name for call in read.call_args_list}
 
 
@@ -179,7 +179,7 @@ def test_fixed_thresholds_read_only_the_files_that_are_new_or_changed(large: Pat
     assert len(files_read(large, FIXED)) == 6
     record = read_decision(Dataset(large), "default")
     with patch.object(parts, "SMALL_FILES", 100):
-        assert open_clips(large).decide(FIXED) == record
+        assert clips_of(large).decide(FIXED) == record
     assert not any((large / "decisions/parts").iterdir())
 
 
@@ -210,7 +210,7 @@ def faster(clips: pa.Table) -> pa.Table:
 @pytest.mark.usefixtures("sampled")
 def test_statistics_read_only_the_files_that_are_new(large: Path) -> None:
     def read_for_statistics() -> set[str]:
-        open_clips(large).decide(FIXED)
+        clips_of(large).decide(FIXED)
         with patch.object(parts.ClipPart, "read", autospec=True, side_effect=parts.ClipPart.read) as read:
             saved(large)
         return {call.args[0].name for call in read.call_args_list if not call.args[1][0].startswith("caption_")}
@@ -230,32 +230,32 @@ def test_reused_statistics_are_those_from_scratch_after_every_change(tmp_path: P
         "videos that move an axis": lambda: add_a_file(tmp_path, faster),
         "another threshold": lambda: rules.update({"motion.coarse": {"min": 0.3}}),
         "other scores": lambda: exchange_scores(tmp_path),
-        "a correction": lambda: open_clips(tmp_path).split_clip(ids[0], 0.25),
+        "a correction": lambda: clips_of(tmp_path).split_clip(ids[0], 0.25),
         "a removal": lambda: remove_a_video(tmp_path),
     }
     before = None
     for change, make in changes.items():
         with in_parts(), patch("pipelines.store.commit.ROWS_PER_FILE", 32):
             make()
-            open_clips(tmp_path).decide(rules)
+            clips_of(tmp_path).decide(rules)
             reused = saved(tmp_path)
         assert reused == saved(tmp_path) != before, change  # in one piece, nothing is stored
         before = reused
 
 
 def test_a_damaged_cache_and_lost_rows_are_made_again(large: Path) -> None:
-    record, rows = open_clips(large).decide(FIXED), read_rows(Dataset(large), "default")
+    record, rows = clips_of(large).decide(FIXED), read_rows(Dataset(large), "default")
     shutil.rmtree(large / "decisions/parts")
     with pytest.raises(OSError, match="is missing; try again, or make the decision again"):
         read_rows(Dataset(large), "default")
     for entry in sorted((large / "cache/decisions").iterdir())[::2]:
         entry.write_text("{")
-    assert open_clips(large).decide(FIXED) == record
+    assert clips_of(large).decide(FIXED) == record
     assert read_rows(Dataset(large), "default") == rows
 
 
 def test_a_stored_table_that_is_cut_short_is_made_again(large: Path) -> None:
-    open_clips(large).decide(FIXED)
+    clips_of(large).decide(FIXED)
     expected = saved(large)
     for entry in (large / "cache/decisions").iterdir():
         entry.write_bytes(entry.read_bytes()[:-20])
@@ -264,25 +264,25 @@ def test_a_stored_table_that_is_cut_short_is_made_again(large: Path) -> None:
 
 def test_an_interrupted_save_leaves_the_earlier_decision_whole(large: Path) -> None:
     dataset = Dataset(large)
-    record, rows = open_clips(large).decide(FIXED), read_rows(dataset, "default")
+    record, rows = clips_of(large).decide(FIXED), read_rows(dataset, "default")
 
     def interrupt(step: str, done: int, _: int) -> None:
         if (step, done) == ("writing rows", 3):
             raise KeyboardInterrupt
 
     with showing(interrupt), pytest.raises(KeyboardInterrupt):
-        open_clips(large).decide({"motion.coarse": {"drop_lowest": "50%"}})
+        clips_of(large).decide({"motion.coarse": {"drop_lowest": "50%"}})
     assert (read_decision(dataset, "default"), read_rows(dataset, "default")) == (record, rows)
-    open_clips(large).decide({"sharpness": {"min": 0.1}}, "other")
+    clips_of(large).decide({"sharpness": {"min": 0.1}}, "other")
     listed = {part.file for name in ("default", "other") for part in decision_parts(dataset, name)}
     assert {f"decisions/parts/{path.name}" for path in (large / "decisions/parts").iterdir()} == listed
-    first, second = ({*open_clips(large, name).to_arrow(["clip_id"])[0]} for name in ("default", "other"))
+    first, second = ({*clips_of(large).decision(name).to_arrow(["clip_id"])[0]} for name in ("default", "other"))
     assert diff(dataset, "default", "other")["only_first"] == len(first - second) > 0
 
 
 def test_at_every_moment_of_a_save_there_is_the_old_decision_or_the_new(large: Path) -> None:
     dataset, seen = Dataset(large), set()
-    old = open_clips(large).decide(FIXED)
+    old = clips_of(large).decide(FIXED)
 
     def look() -> None:
         with open_decision(dataset, "default") as (record, rows):
@@ -290,7 +290,7 @@ def test_at_every_moment_of_a_save_there_is_the_old_decision_or_the_new(large: P
         seen.add((record["digest"], kept))
 
     with before_each_change(look):
-        new = open_clips(large).decide({"motion.coarse": {"min": 0.5}})
+        new = clips_of(large).decide({"motion.coarse": {"min": 0.5}})
     assert seen == {(record["digest"], record["clips"]["kept"]) for record in (old, new)}
 
 
@@ -319,9 +319,9 @@ def test_an_interrupted_add_leaves_a_dataset_large(tmp_path: Path) -> None:
     interrupt_an_add(root)
     committed = sorted(Dataset(root).clips(["clip_id"])["clip_id"].to_pylist())
     assert len(committed) == 120 + 3 - 6
-    assert_same_both_ways(root, lambda path: open_clips(path).decide(FIXED))
+    assert_same_both_ways(root, lambda path: clips_of(path).decide(FIXED))
     with in_parts(), patch.object(ColumnReader, "read", autospec=True, side_effect=ColumnReader.read) as read:
-        open_clips(root).decide(FIXED)
+        clips_of(root).decide(FIXED)
     assert all(call.args[1] and "embedding" not in call.args[1] for call in read.call_args_list)
     assert read_rows(Dataset(root), "default")["clip_id"].to_pylist() == committed
 
@@ -334,9 +334,9 @@ def test_a_correction_during_a_compaction_reaches_the_decision_later(tmp_path: P
             os.utime(tmp_path / "clips/part-00000.parquet")
 
     with in_parts():
-        before = open_clips(tmp_path).decide({})
+        before = clips_of(tmp_path).decide({})
         with showing(compact_meanwhile), pytest.raises(DatasetError, match="changed while"):
-            open_clips(tmp_path).split_clip(ids[0], 0.25)
+            clips_of(tmp_path).split_clip(ids[0], 0.25)
         open_for_reading(Dataset(tmp_path))
     assert read_decision(Dataset(tmp_path), "default")["clips"]["kept"] == before["clips"]["kept"] + 1
 
@@ -361,7 +361,7 @@ def test_two_installs_keep_each_others_entries_until_one_is_unused_or_the_clips_
 
 
 def test_a_manifest_cannot_name_other_files(large: Path) -> None:
-    open_clips(large).decide(FIXED)
+    clips_of(large).decide(FIXED)
     path = large / "decisions/default.parquet"
     manifest = pq.read_table(path)
     pq.write_table(manifest.set_column(0, _parts.MANIFEST.field(0), pa.array(["../x"] * len(manifest))), path)
@@ -370,17 +370,17 @@ def test_a_manifest_cannot_name_other_files(large: Path) -> None:
 
 
 def test_a_list_of_files_has_version_2_and_a_newer_decision_is_not_replaced(large: Path) -> None:
-    open_clips(large).decide(FIXED)
+    clips_of(large).decide(FIXED)
     manifest = pq.read_table(path := large / "decisions/default.parquet")
     assert manifest.schema.metadata[b"clipmill_schema"] == b"2"
     pq.write_table(manifest.replace_schema_metadata({b"clipmill_schema": b"3"}), path)
     with pytest.raises(SchemaError, match="has format version 3: install a newer clipmill"):
-        open_clips(large).decide(FIXED)
+        clips_of(large).decide(FIXED)
 
 
 def test_a_score_that_no_part_has_is_an_error(large: Path) -> None:
     with pytest.raises(RulesError, match=r"no clip of this dataset was measured for it.*motion.coarse"):
-        open_clips(large).decide({"aesthetic": {"min": 4}})
+        clips_of(large).decide({"aesthetic": {"min": 4}})
 
 
 @pytest.mark.long
@@ -389,13 +389,13 @@ def test_an_object_store_gives_the_same(large: Path) -> None:
     for path in (path for path in large.rglob("*") if path.is_file()):
         store.storage.write(str(path.relative_to(large)), path.read_bytes())
     assert isinstance(open_catalog(store).now(), Snapshot)
-    assert open_clips(store).decide(rules) == open_clips(large).decide(rules)
+    assert clips_of(store).decide(rules) == clips_of(large).decide(rules)
     assert saved(str(store)) == saved(large)
 
 
 def test_the_examples_of_a_report_come_from_several_files(tmp_path: Path) -> None:
     awkward_dataset(tmp_path, 4, media=True)
-    open_clips(tmp_path).decide({})
+    clips_of(tmp_path).decide({})
     with in_parts():
         page = Path(write_report(str(tmp_path), "default")).read_text()
     shown = set(re.findall(r"Middle frame of clip (\w+)", page))

@@ -322,7 +322,7 @@ def test_processes_and_threads_that_save_at_once_lose_no_choice(root, on_store, 
 
 
 def test_a_loop_may_correct_its_clips_but_not_outlast_their_files(root, monkeypatch):
-    monkeypatch.setattr("pipelines.selection.clips._CLIPS_AT_ONCE", 1)
+    monkeypatch.setattr("pipelines.api.clips._CLIPS_AT_ONCE", 1)
     clips = clipmill.open(root)
     for clip in clips[:3]:
         clips.crop_clip(clip.clip_id, (0, 0, 0.5, 1))
