@@ -13,6 +13,7 @@ from torch import Tensor
 
 from curation.fetch.input_policy import InputPolicy
 from pipelines.service.jobs.manager import Jobs
+from pipelines.service.training.orders import submit_run
 from pipelines.service.training.runs import RunOrder
 from tests.pipelines.fake_ray import FakeRay
 from tests.stored.answers import of_dataset, of_shards, run
@@ -75,7 +76,7 @@ def make_unfinished(place: Path) -> Path:
     run_file = yaml.safe_load((place / "run.yaml").read_text())
     run_file["data"]["shards"] = ["finished/shards/default"]
     run_file["stages"][0]["steps"] = 2
-    jobs.submit_run(RunOrder(yaml.safe_dump(run_file), "queued", workers="1:2"), "ann")
+    submit_run(jobs, RunOrder(yaml.safe_dump(run_file), "queued", workers="1:2"), "ann")
     for name in ("service/data/queued", "service/data/.paused"):
         shutil.move(place / name, packed / name)
     return packed

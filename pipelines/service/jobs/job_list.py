@@ -42,26 +42,26 @@ class JobList:
     """Every method may be called from any thread."""
 
     def __init__(self, store: JobStore, scheduler: Scheduler, ray: RayJobs) -> None:
-        self._store, self._scheduler, self._ray = store, scheduler, ray
+        self.store, self._scheduler, self._ray = store, scheduler, ray
         self.root, self.tallies = store.root, store.tallies
 
     def list(self) -> list[Job]:
         """All jobs and runs, the one submitted last first."""
-        with self._store.lock:
+        with self.store.lock:
             return [self._job(record) for record in self._newest_first() if record.kind != "sample"]
 
     def samples(self, run: str) -> Sequence[Job]:
         """The samples of a run, the newest first."""
-        with self._store.lock:
+        with self.store.lock:
             return [self._job(each) for each in self._newest_first() if each.kind == "sample" and run in each.reads]
 
     def _newest_first(self) -> Sequence[Record]:
-        return sorted(self._store.records.values(), key=lambda each: (each.submitted, each.id), reverse=True)
+        return sorted(self.store.records.values(), key=lambda each: (each.submitted, each.id), reverse=True)
 
     def get(self, job: str) -> Job:
         """One job. Raises JobError(404)."""
-        with self._store.lock:
-            record = self._store.records.get(job)
+        with self.store.lock:
+            record = self.store.records.get(job)
             if record is None:
                 raise JobError(404, f"no job is called {job!r}")
             return self._job(record)
@@ -75,7 +75,7 @@ class JobList:
 
     def owner(self, job: str) -> str:
         """Who submitted a job. It waits for no lock, so the event loop may ask. Raises JobError(404)."""
-        record = self._store.records.get(job)
+        record = self.store.records.get(job)
         if record is None:
             raise JobError(404, f"no job is called {job!r}")
         return record.owner
@@ -83,12 +83,12 @@ class JobList:
     def spec(self, job: str) -> Spec:
         """The resolved spec of a job. Raises JobError."""
         self.check_has_dataset(job)
-        return self._store.spec(job)
+        return self.store.spec(job)
 
     def settings(self, job: str) -> dict[str, Any]:
         """A job's spec or a run's run file, with every default written out. Raises JobError."""
         if self.get(job).record.kind == "run":
-            return dict(read_yaml(self._store.run_file(job)))
+            return dict(read_yaml(self.store.run_file(job)))
         if self.get(job).record.kind == "sample":
             return asdict(SampleOrder.read(self.storage(job)))
         return self.spec(job).model_dump(mode="json")
@@ -102,7 +102,7 @@ class JobList:
     @property
     def paused_by(self) -> str | None:
         """Who has paused the queue; None while it moves."""
-        return self._store.paused_by
+        return self.store.paused_by
 
     def free_name(self, wanted: str) -> str:
         """Return this name, with a number if it is taken."""
@@ -115,13 +115,13 @@ class JobList:
         self.get(job)
         with afresh():
             holders = holders_of(self.storage(job))
-        with self._store.lock:
-            return [*holders, *readers_of(job, self._store.records.values(), holders, self.root)]
+        with self.store.lock:
+            return [*holders, *readers_of(job, self.store.records.values(), holders, self.root)]
 
     def progress(self, job: str) -> tuple[LiveJob | None, Tally]:
         """What a job last said of itself, be it running or not, and what its dataset holds. Raises JobError."""
         self.get(job)
-        return read_live(self.storage(job)), self._store.tally(job)
+        return read_live(self.storage(job)), self.store.tally(job)
 
     def logs(self, job: str) -> str:
         """What a job has printed, all attempts. Raises JobError."""
@@ -141,7 +141,7 @@ class JobList:
 
     def storage(self, job: str) -> Storage:
         """The dataset directory of a job."""
-        return self._store.storage(job)
+        return self.store.storage(job)
 
     def _job(self, record: Record) -> Job:
         place = waits_for = None
@@ -154,7 +154,7 @@ class JobList:
             state, waits_for = "uploading", "waits for its videos"
         elif not record.launched:
             state = "queued"
-            waiting = self._store.unfinished(launched=False)
+            waiting = self.store.unfinished(launched=False)
             place = 1 + sorted(waiting, key=lambda each: (each.submitted, each.id)).index(record)
             waits_for = self._scheduler.why_waiting(record)
         else:

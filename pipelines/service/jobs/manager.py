@@ -2,22 +2,20 @@
 
 A training run is such a job too: its directory is the run's output, and Ray runs `clipmill train --ray` for it.
 
-This module has what changes a job, and `_job_list` what is known of one. A job whose driver died (a kill, a lost node,
-a lost cluster) is started again; one that ended by itself is not.
+This module has what changes a job, `job_list` what is known of one, and `training.orders` what only runs need. A job
+whose driver died (a kill, a lost node, a lost cluster) is started again; one that ended by itself is not.
 """
 
 import logging
 import secrets
 import threading
-from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from curation.fetch.input_policy import InputPolicy
 from curation.fetch.passwords import remember_spec
 from curation.fetch.store_urls import distinct
-from curation.runs.files import IMAGE, protect_step
-from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.errors import Refused
@@ -36,34 +34,19 @@ from pipelines.service.jobs.admission import (
     job_name,
     least_needs_of,
 )
-from pipelines.service.jobs.holders import check_confirmed, check_may_replace_model
+from pipelines.service.jobs.holders import check_confirmed
 from pipelines.service.jobs.job_list import Job, JobList
 from pipelines.service.jobs.record import (
     ENDED,
-    RUN_FILE,
     UPLOAD_LIMIT,
     Record,
     now,
 )
 from pipelines.service.jobs.scheduler import Scheduler
 from pipelines.service.jobs.store import JobError, JobStore
-from pipelines.service.training import samples as _samples
-from pipelines.service.training.run_progress import has_no_weights
-from pipelines.service.training.runs import (
-    CheckedRun,
-    RunOrder,
-    check_not_shorter_than_saved,
-    check_run,
-    protect_starts,
-    read_run_file,
-    replaces_a_model,
-    resumed_order,
-)
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import Scoring, named_scorers, resolve
 from pipelines.spec.presets import with_preset
-
-_TICK_S = 1.0
 
 log = logging.getLogger("clipmill.service")
 
@@ -96,7 +79,6 @@ class Jobs(JobList):
         self.policy, self._scorers, self.upload_limit = policy, scorers, upload_limit
         self.captions_lock = threading.Lock()
         """Held while uploaded captions are collected or merged. Take it before the store's lock."""
-        self._wake, self._over = threading.Event(), threading.Event()
 
     def check_takes_uploads(self, job: str) -> Record:
         """Raises JobError: 404 no such job, 409 a run or a job that may be reading its inputs, 403 uploads are off."""
@@ -131,7 +113,7 @@ class Jobs(JobList):
             spec = with_preset(spec.model_copy(update={"output": self.root.url(name)}))  # it reads the output
         except SpecError as error:
             raise JobError(422, str(error), error.faults) from None
-        self._check_free(name)
+        self.check_free(name)
         check_models(spec, self.policy)
         check_scorers(spec.scorers, self._scorers)
         if upload:
@@ -142,105 +124,34 @@ class Jobs(JobList):
         else:
             check_inputs(spec, self.policy)
         needs = least_needs_of(spec, self._ray)
-        with self._store.lock:
-            self._check_free(name)
-            try:
+        with self.store.lock:
+            self.check_free(name)
+            with writing_to(name):
                 open_output(spec)
                 remember_spec(spec.model_dump(mode="json"), name)
                 record = Record(name, owner, now(), needs.cpus, gpus=needs.gpus, epoch=secrets.token_hex(4))
-                if upload:
-                    record = record.but(wanted="upload")
-                self._store.write(record)
-            except Refused as error:
-                raise JobError(409, str(error)) from None
-            except OSError as error:
-                raise JobError(507, f"{name}: cannot write there ({error.strerror or error})") from None
+                job = self.queue(record.but(wanted="upload") if upload else record)
             log.info("job %s submitted by %s", name, owner)
-            self._wake.set()
-            return self._job(record)
+            return job
 
-    def check_run(self, order: RunOrder, owner: str = "") -> CheckedRun:
-        """Check a new training run against the policy, its data and the cluster. Raises JobError as `submit`."""
-        name, data = read_run_file(order, self.root)
-        if not self.may_start_again(name, owner):
-            self._check_empty(name)
-        return check_run(order, name, data, self.root, self.policy, self._ray)
-
-    def may_start_again(self, run: str, owner: str) -> bool:
-        """Return whether a new run of this owner may take the name: their run has failed before it saved anything."""
-        record = self._store.records.get(run)
-        is_own = record is not None and (record.kind, record.owner, record.ended) == ("run", owner, "failed")
-        return is_own and has_no_weights(self.root.url(run))
-
-    def submit_run(self, order: RunOrder, owner: str) -> Job:
-        """Take a training run in. Raises JobError as `submit`."""
-        run = self.check_run(order, owner)
-        record = run.applied_to(Record(run.name, owner, now(), run.cpus, epoch=secrets.token_hex(4), action="train"))
-        with self._store.lock:
-            if self.may_start_again(run.name, owner):
-                self.delete(run.name, by=owner)
-            self._check_empty(run.name)
-            try:
-                protect_starts(run.text, self.root)
-                self._store.write(record)  # first, so that a kill leaves nothing that the service cannot delete
-                self.storage(run.name).write(RUN_FILE, run.text.encode())
-            except OSError as error:
-                raise JobError(507, f"{run.name}: cannot write there ({error.strerror or error})") from None
-            log.info("run %s submitted by %s", run.name, owner)
-            self._wake.set()
-            return self._job(record)
-
-    def submit_sample(
-        self, run: str, owner: str, stage: int, prompt: str | None, image: bytes | None, seed: int,
-        steps: Sequence[int] = (),
-    ) -> Job:  # fmt: skip
-        """Queue videos of a stage's saved steps, on a worker like one of the run's. The oldest samples are deleted.
-
-        Args:
-            steps: by default the stage's result, or else its newest saved step.
-
-        Raises:
-            JobError: 404 no such run, 409 no such stage or step, 422 another input than it takes, 429 too many.
-        """
-        found = self.get_run(run)
-        order = _samples.checked_order(found.output, found.record, stage, prompt, image, seed, steps)
-        with self._store.lock:
-            trained = self.get_run(run).record
-            _samples.check_owners_limit(self._store.records.values(), owner)
-            workers = int(str(trained.workers).partition(":")[0])
-            record = Record(
-                f"sample-{secrets.token_hex(6)}", owner, now(), trained.cpus / workers, gpus=trained.gpus / workers,
-                kind="sample", action="sample", reads=[run], wanted="delete",
-            )  # fmt: skip
-            try:
-                self._store.write(record)  # a service that is killed before the order is whole deletes it
-                if image is not None:
-                    self.storage(record.id).write(IMAGE, image)
-                for step in order.steps:
-                    protect_step(Storage(f"{order.output}/{order.stage:02d}-{order.stage_name}"), step)
-                order.write(self.storage(record.id))
-                self._store.write(record.but(wanted="run"))
-            except OSError as error:
-                self._store.records.pop(record.id, None)
-                raise JobError(507, f"{record.id}: cannot write there ({error.strerror or error})") from None
-            for old in self.samples(run)[_samples.MOST_KEPT :]:
-                if old.state in ENDED:
-                    self._store.delete(old.record.id)
-            self._wake.set()
-            return self.get(record.id)
+    def queue(self, record: Record) -> Job:
+        """Store a job's record, and let the scheduler look at it now. Hold the store's lock."""
+        self.store.write(record)
+        self._scheduler.wake()
+        return self._job(record)
 
     def pause(self, by: str) -> None:
         """Start nothing until `unpause`, also after a restart of the service. What runs is not disturbed."""
-        with self._store.lock:
-            self._store.pause(by)
+        with self.store.lock:
+            self.store.pause(by)
         log.info("queue paused by %s", by)
 
     def unpause(self, by: str) -> None:
         """Let the queue move again."""
-        with self._store.lock:
-            self._store.pause(None)
+        with self.store.lock:
+            self.store.pause(None)
         log.info("queue resumed by %s", by)
-        self._wake.set()
+        self._scheduler.wake()
 
     def cancel(self, job: str, by: str = "") -> Job:
         """Stop a job, or take it out of the queue. What it has finished is kept. Raises JobError.
@@ -248,7 +159,7 @@ class Jobs(JobList):
         Args:
             by: who asks, for the log and a run's message.
         """
-        with self._store.lock:
+        with self.store.lock:
             now_ = self.get(job)
             if now_.state in ENDED:
                 raise JobError(409, f"{job} has ended already ({now_.state})")
@@ -258,65 +169,36 @@ class Jobs(JobList):
             record = now_.record.but(wanted="stop", message=f"stopped by {by}" if says_who else None)
             if not record.launched:
                 record = record.but(ended="cancelled", finished=now())
-            self._store.write(record)
+            stopped = self.queue(record)
             log.info("job %s stopped by %s", job, by or "a program")
-            self._wake.set()
-            return self._job(record)
+            return stopped
 
-    def resume(
-        self, job: str, retry_failed: bool = False, changes: Sequence[str] = (), despite: Collection[str] = ()
-    ) -> Job:
+    def resume(self, job: str, retry_failed: bool = False, changes: Sequence[str] = ()) -> Job:
         """Put a job that has ended into the queue again; it goes on from where it is.
 
         Args:
-            changes: to its resources, each as `resources.KEY=VALUE`. They are stored in its spec. For a run, they are
-                to its run file, or to its `workers`.
-            despite: the ids of the runs that read a model which the changes replace.
+            changes: to its resources, each as `resources.KEY=VALUE`. They are stored in its spec.
 
         Raises:
-            JobError: 409 a job that has not ended, whose upload is unfinished or whose model is read,
-                and for the changes as `submit`.
+            JobError: 409 a job that has not ended or whose upload is unfinished, and for the changes as `submit`.
         """
-        record = self._check_ended(job, "resume")
-        if record.kind == "run":
-            return self._resume_run(record, changes, despite)
+        record = self.check_ended(job, "resume")
         self.check_has_dataset(job)
         scoring = () if retry_failed else record.changes or ()
         changed, needs = self._with_resources(job, changes, scoring) if changes else (None, Needs(record.cpus))
-        with self._store.lock:
-            record = self._check_ended(job, "resume").but(retry_failed=retry_failed)
+        with self.store.lock:
+            record = self.check_ended(job, "resume").but(retry_failed=retry_failed)
             if retry_failed or record.changes is None:  # scoring reads no input
                 self._check_upload_is_whole(job)
             if retry_failed:  # it curates again, even if it added scores last
                 record = record.but(changes=None, decision=None)
             if changed is not None:
-                try:
+                with writing_to(job):
                     open_output(changed)
-                except Refused as error:
-                    raise JobError(409, str(error)) from None
                 record = record.but(cpus=needs.cpus, gpus=needs.gpus)
                 if record.changes is not None:  # else those of its scoring would win over the stored ones
                     record = record.but(changes=[*record.changes, *changes])
-            self._store.write(record.queued_again("resume"))
-            self._wake.set()
-            return self.get(job)
-
-    def _resume_run(self, record: Record, changes: Sequence[str], despite: Collection[str]) -> Job:
-        changed = None
-        if changes or not has_no_weights(self.root.url(record.id)):  # what it has trained on may have changed
-            order = resumed_order(record, self._store.run_file(record.id), changes)
-            changed = check_run(order, *read_run_file(order, self.root), self.root, self.policy, self._ray)
-            check_not_shorter_than_saved(self.root.url(record.id), changed.text)
-        with self._store.lock:
-            record = self._check_ended(record.id, "resume")
-            if changed is not None:
-                if replaces_a_model(self.storage(record.id), self._store.run_file(record.id), changed.text):
-                    check_may_replace_model(record.id, self.holders(record.id), despite)
-                self.storage(record.id).write(RUN_FILE, changed.text.encode())
-                record = changed.applied_to(record)
-            self._store.write(record.queued_again("resume"))
-            self._wake.set()
-            return self.get(record.id)
+            return self.queue(record.queued_again("resume"))
 
     def _with_resources(self, job: str, changes: Sequence[str], scoring: Sequence[str]) -> tuple[Spec, Needs]:
         """The job's spec with these changes, and its least needs together with those of an unfinished scoring."""
@@ -338,7 +220,7 @@ class Jobs(JobList):
                 403 a server that may not be asked, 503 a cluster that is down.
         """
         self.check_has_dataset(job)
-        self._check_ended(job, "score")
+        self.check_ended(job, "score")
         try:
             spec = resolve(self.root.url(job), scoring.changes)
             if scoring.decision is not None:
@@ -348,12 +230,10 @@ class Jobs(JobList):
         check_models(spec, self.policy)
         check_scorers(named_scorers(scoring.changes), self._scorers)
         needs = least_needs_of(spec, self._ray)
-        with self._store.lock:
-            record = self._check_ended(job, "score").but(changes=list(scoring.changes), decision=scoring.decision)
+        with self.store.lock:
+            record = self.check_ended(job, "score").but(changes=list(scoring.changes), decision=scoring.decision)
             record = record.but(only=scoring.only)
-            self._store.write(record.but(cpus=needs.cpus, gpus=needs.gpus).queued_again("score"))
-            self._wake.set()
-            return self.get(job)
+            return self.queue(record.but(cpus=needs.cpus, gpus=needs.gpus).queued_again("score"))
 
     def add(self, job: str, uris: Sequence[str], uploads: bool = False) -> Job:
         """Put an ended job into the queue again, with these inputs after those that it has.
@@ -366,12 +246,12 @@ class Jobs(JobList):
         """
         if not uris and not uploads:
             raise JobError(422, "uris: name at least 1 input, or upload videos")
-        with self.captions_lock, self._store.lock:
+        with self.captions_lock, self.store.lock:
             record = self.get(job).record
             if record.wanted == "upload":
                 record = record.but(wanted="run", submitted=now())
             else:
-                record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
+                record = self.check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
                 record = record.queued_again("add")
             spec = self.spec(job)
             if uris:
@@ -384,38 +264,29 @@ class Jobs(JobList):
                 if not (has_others and record.action == "add" and is_unfinished(storage)):
                     raise JobError(409, f"nothing has been uploaded to {job} yet that is a video")
             every = distinct([*filter(is_there, spec.input.uris), *uris])  # the clips of one that is gone stay
-            try:
+            with writing_to(job):
                 open_output(spec.with_input(uris=list(every.values())), add=True)
                 remember_spec({"input": list(uris)}, job)
                 end_upload(storage)
-            except Refused as error:
-                raise JobError(409, str(error)) from None
-            except OSError as error:
-                raise JobError(507, f"{job}: cannot write there ({error.strerror or error})") from None
-            self._store.write(record)
-            self._wake.set()
-            return self.get(job)
+            return self.queue(record)
 
     def lower_minimum(self, job: str, min_s: float) -> Job:
         """Put an ended job into the queue again, to make clips of its shots from this length on. Raises JobError."""
-        with self._store.lock:
-            record = self._check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
+        with self.store.lock:
+            record = self.check_ended(job, "add to").but(changes=None, decision=None, retry_failed=False)
             self._check_upload_is_whole(job)
             spec = self.spec(job)
-            try:
+            with writing_to(job):
                 open_output(spec.model_copy(update={"clips": spec.clips.model_copy(update={"min": min_s})}), add=True)
-            except Refused as error:
-                raise JobError(409, str(error)) from None
-            self._store.write(record.queued_again("resume"))
-            self._wake.set()
-            return self.get(job)
+            return self.queue(record.queued_again("resume"))
 
     def _check_upload_is_whole(self, job: str) -> None:
         if is_unfinished(self.storage(job)):
             way_out = "send the rest with Add videos, or queue what has arrived with Add"
             raise JobError(409, f"the upload to {job} is unfinished; {way_out}")
 
-    def _check_ended(self, job: str, what: str) -> Record:
+    def check_ended(self, job: str, what: str) -> Record:
+        """Return the record of a job that has ended. Raises JobError, which says that there is nothing to `what`."""
         found = self.get(job)
         if found.state not in ENDED:
             raise JobError(409, f"{job} has not ended ({found.state}); there is nothing to {what}")
@@ -431,7 +302,7 @@ class Jobs(JobList):
         Raises:
             JobError: 409 a job that has not ended, or that has another holder.
         """
-        with self._store.lock:
+        with self.store.lock:
             now_ = self.get(job)
             if now_.state not in ENDED:
                 raise JobError(409, f"{job} has not ended ({now_.state}); cancel it first")
@@ -441,54 +312,41 @@ class Jobs(JobList):
             if any(each.state not in ENDED for each in samples):
                 raise JobError(409, f"a sample of {job} has not ended; wait for it, or cancel it on the run's page")
             for sample in samples:
-                self._store.delete(sample.record.id)
-            self._store.write(now_.record.but(wanted="delete"))
+                self.store.delete(sample.record.id)
+            self.store.write(now_.record.but(wanted="delete"))
             # From here on, even a service that is killed finishes the deletion.
             although = "".join(f"; {holder.about}" for holder in holders)
             log.info("job %s of %s deleted by %s, with %s%s", job, now_.record.owner, by, now_.output, although)
-            self._store.delete(job)
+            self.store.delete(job)
             self._scheduler.not_before.pop(job, None)
         with suppress(RayUnreachable, UnknownRayJob):
             self._ray.forget(now_.record.ray_id)
 
     def keep_going(self) -> Callable[[], None]:
-        """Start the thread. Returns what ends it; the jobs go on without it."""
-
-        def work() -> None:
-            while not self._over.is_set():
-                try:
-                    self.tick()
-                except Exception:  # a fault here must not end the service; it is tried again
-                    log.exception("keeping the jobs going")
-                self._wake.wait(_TICK_S)
-                self._wake.clear()
-
-        thread = threading.Thread(target=work, name="clipmill-jobs", daemon=True)
-        thread.start()
-
-        def end() -> None:
-            self._over.set()
-            self._wake.set()
-            thread.join(10.0)
-
-        return end
+        """Start the scheduler's thread. Returns what ends it; the jobs go on without it."""
+        return self._scheduler.keep_going()
 
     def tick(self) -> None:
         """Ask Ray once, take note of what has ended, and start what may start."""
         self._scheduler.tick()
 
-    def _check_free(self, name: str) -> None:
-        with self._store.lock:
-            if taken := self._store.records.get(name):
+    def check_free(self, name: str) -> None:
+        """Raises JobError(409) if a job or a run has this name."""
+        with self.store.lock:
+            if taken := self.store.records.get(name):
                 said = f"{name} is taken by a {taken.kind} of {taken.owner}; choose another"
                 raise JobError(409, f"output {said}", {"output": said})
 
-    def _check_empty(self, name: str) -> None:
-        """A run would resume from what is there, and a checkpoint has a pickle."""
-        self._check_free(name)
-        if self.root.exists(name) and (name not in self.root.folders("") or self.storage(name).names("")):
-            said = f"{name} is there already, and is not empty; choose another"
-            raise JobError(409, f"output {said}", {"output": said})
+
+@contextmanager
+def writing_to(job: str) -> Iterator[None]:
+    """Raises JobError: 409 if a job's folder refuses a change, 507 if it cannot be written to."""
+    try:
+        yield
+    except Refused as error:
+        raise JobError(409, str(error)) from None
+    except OSError as error:
+        raise JobError(507, f"{job}: cannot write there ({error.strerror or error})") from None
 
 
 def _with_an_input(data: Any) -> Any:

@@ -23,6 +23,7 @@ from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.progress import Kept, ProgressOut, kept_of, progress_of
 from pipelines.service.jobs.record import ENDED, JOB_ID, Action, Kind, State
 from pipelines.service.jobs.store import JobError
+from pipelines.service.training.orders import resume_run
 from pipelines.spec import Spec
 from pipelines.spec.changes import Scoring, job_models
 from pipelines.trainers.formats.all import TRAINERS
@@ -360,7 +361,10 @@ def api(jobs: Jobs) -> APIRouter:
         despite: Annotated[tuple[str, ...], Query(description="The holders of a model that more steps replace.")] = (),
     ) -> JobOut:
         """Queue an ended job again. It resumes where it stopped; with `retry_failed`, also with all failed videos."""
-        return JobOut.of(jobs.resume(job, retry_failed, wanted.changes if wanted else (), despite))
+        changes = wanted.changes if wanted else ()
+        if jobs.get(job).record.kind == "run":
+            return JobOut.of(resume_run(jobs, job, changes, despite))
+        return JobOut.of(jobs.resume(job, retry_failed, changes))
 
     @router.post("/jobs/{job}/score", responses=fault_responses(404, 409, 503), tags=["jobs"])
     def score(job: JobId, wanted: ScoreIn) -> JobOut:

@@ -1,9 +1,10 @@
 """Hands queued jobs and runs to Ray, records how their attempts end, and restarts those whose driver died."""
 
 import logging
+import threading
 import time
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -27,6 +28,7 @@ from pipelines.spec.changes import Scoring, named_scorers
 _MOST_DEATHS = 3
 _NOT_SCHEDULED = "could not be scheduled"  # Ray's message of a job that no node took: so it is while a node is ended
 _PAUSE_S = 5.0
+_TICK_S = 1.0
 _RANGE_PATIENCE_S = 120.0  # for a driver to load PyTorch and ask for its workers
 
 log = logging.getLogger("clipmill.service")
@@ -39,6 +41,7 @@ class Scheduler:
         self, store: JobStore, ray: RayJobs, policy: InputPolicy, limit: int, installed: bool, scorers: Collection[str]
     ) -> None:
         self._scorers = scorers
+        self._wake, self._over = threading.Event(), threading.Event()
         self._store, self._ray, self._policy, self._limit, self._installed = store, ray, policy, limit, installed
         self.seen: dict[str, RayJob] = {}  # by Ray's id, as of the last tick
         self.not_before: dict[str, float] = {}  # by job, on the monotonic clock
@@ -100,6 +103,32 @@ class Scheduler:
                 record = record.but(cpus=max(record.cpus, reserved.cpus), gpus=max(record.gpus, reserved.gpus))
             active.append(record)
         return active
+
+    def keep_going(self) -> Callable[[], None]:
+        """Start the thread. Returns what ends it; the jobs go on without it."""
+
+        def work() -> None:
+            while not self._over.is_set():
+                try:
+                    self.tick()
+                except Exception:  # a fault here must not end the service; it is tried again
+                    log.exception("keeping the jobs going")
+                self._wake.wait(_TICK_S)
+                self._wake.clear()
+
+        thread = threading.Thread(target=work, name="clipmill-jobs", daemon=True)
+        thread.start()
+
+        def end() -> None:
+            self._over.set()
+            self._wake.set()
+            thread.join(10.0)
+
+        return end
+
+    def wake(self) -> None:
+        """Let the thread make its next tick now."""
+        self._wake.set()
 
     def tick(self) -> None:
         """Ask Ray once, take note of what has ended, and start what may start."""

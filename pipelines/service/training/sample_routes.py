@@ -81,7 +81,7 @@ def sample_api(jobs: Jobs) -> APIRouter:
     def submit_sample(wanted: SampleIn, principal: Submitter) -> SampleOut:
         """Queue a sample, of anybody's run."""
         order = wanted.stage, wanted.prompt, wanted.image, wanted.seed, wanted.steps
-        job = jobs.submit_sample(wanted.run, principal.name, *order)
+        job = submit_sample(jobs, wanted.run, principal.name, *order)
         return _described(jobs, job)
 
     @router.get("", responses=fault_responses(404, 409), dependencies=[needs("read")])

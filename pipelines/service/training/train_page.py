@@ -16,6 +16,7 @@ from pipelines.dashboard.run.folder import RunFolder
 from pipelines.service.jobs.job_list import Job
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.store import JobError
+from pipelines.service.training.orders import may_start_again
 from pipelines.service.training.run_progress import for_a_browser
 from pipelines.service.uploads.photos import photo_names
 
@@ -51,7 +52,7 @@ def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str, owner: str
             "settings": jobs.settings(copy),
             "failure": for_a_browser(public(copied.message or "")) if copied.ended == "failed" else "",
         }
-        values["name"] = copy if jobs.may_start_again(copy, owner) else jobs.free_name(f"{copy}-copy")
+        values["name"] = copy if may_start_again(jobs, copy, owner) else jobs.free_name(f"{copy}-copy")
     elif dataset:
         jobs.check_has_dataset(dataset)
         photos = _photos(jobs, dataset)
