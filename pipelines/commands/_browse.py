@@ -18,13 +18,13 @@ from pipelines.api.clips import Clips, clips_of
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.clip_list import places_of
-from pipelines.catalog.rows.journal import CAPTION, TAGS, TRANSCRIPT, Change, Edits, counted
+from pipelines.catalog.rows.journal import CAPTION, TAGS, TRANSCRIPT, Change, Edits
 from pipelines.catalog.scores.by_part import as_set
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import delivered_s
 from pipelines.catalog.verdicts.reasons import Bound, choices, crop_limit, reasons, why
 from pipelines.catalog.words.display import delivered_time
-from pipelines.catalog.words.formatting import clock, score
+from pipelines.catalog.words.formatting import clip_count, clock, score
 from pipelines.catalog.words.reasons import reasons_words
 from pipelines.choices import manual_edits, video_choices
 from pipelines.choices.clip_changes import changing
@@ -141,7 +141,7 @@ def browse(dataset: str, most: int, as_json: bool, list_columns: bool, **query: 
             verdict = reasons_words(dropped, known) or ("kept by hand" if row["clip_id"] in manual else "kept")
             click.echo(json.dumps(public(clip), allow_nan=False) if as_json else lead + _line(clip, verdict))
     more = f"; the first {len(shown)} are shown (-n 0 shows all)" * (len(shown) < len(clips))
-    click.echo(f"{counted(len(clips))}, {clock(delivered_s(scores, clips.clips, limit))}{more}", err=True)
+    click.echo(f"{clip_count(len(clips))}, {clock(delivered_s(scores, clips.clips, limit))}{more}", err=True)
 
 
 def _plain(value: Any) -> Any:
@@ -300,7 +300,7 @@ def _replace(chosen: _Selection, dry_run: bool, **asked: Any) -> None:
     changed = replacement.preview(chosen.edits, originals)
     for clip_id, (before, after) in changed.items():
         click.echo(f"{clip_id}\n- {before}\n+ {after}")
-    click.echo(f"would change {counted(len(changed))}")
+    click.echo(f"would change {clip_count(len(changed))}")
 
 
 @_on_selection("restore")

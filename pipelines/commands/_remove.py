@@ -9,7 +9,7 @@ import click
 
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.words.formatting import clip_count, clock, count, size
+from pipelines.catalog.words.formatting import clip_count, clock, count, counted, size
 from pipelines.changes.removal.plan import Deletion, Trace
 from pipelines.changes.removal.prune import prune_clips
 from pipelines.changes.removal.remove import Incomplete, remove_videos
@@ -76,7 +76,7 @@ def prune_command(dataset: str, decisions: tuple[str, ...], yes: bool, dry_run: 
 
 
 def _videos(deletion: Deletion) -> str:
-    return f"{count(len(deletion.sources))} video{'s' * (len(deletion.sources) != 1)}"
+    return counted(len(deletion.sources), "video")
 
 
 def _removal_lines(plan: Deletion) -> list[str]:

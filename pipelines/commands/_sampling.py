@@ -8,7 +8,7 @@ import click
 
 from curation.rules.rules import Rules, parse_rule, parse_validation
 from curation.rules.sampling_rules import BALANCE, SPLIT
-from pipelines.catalog.words.formatting import clip_count, clock, count, percent, rule_words
+from pipelines.catalog.words.formatting import clip_count, clock, count, counted, percent, rule_words
 
 _OPTIONS = (
     click.option("--budget", metavar="AMOUNT", help="Keep only the best clips: 5000, '10 h' or 50%."),
@@ -59,7 +59,7 @@ def lines(summary: dict[str, Any]) -> list[str]:
             found.append(f"  drawn: {', '.join(f'{value} {percent(part)}' for value, part in drawn.items())}")
     if rule := summary["rules"].get(SPLIT):
         for name, side in rule["splits"].items():
-            videos = f"{count(side['sources'])} video{'s' * (side['sources'] != 1)}"
+            videos = counted(side["sources"], "video")
             advice = "; give --validation a number of videos, such as 1, or add videos" * (not side["clips"])
             found.append(f"  {name}: {clip_count(side['clips'])} of {videos}, {clock(side['seconds'])}{advice}")
         if dropped := rule["clips"]["dropped_alone"]:

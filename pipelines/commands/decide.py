@@ -360,7 +360,7 @@ def export_command(
         )
     shards = len(made["shardlist"])
     click.echo(
-        f"{dataset}/shards/{name}: {count(shards)} shard{'s' * (shards != 1)}, {counted(made['clips'], 'clip')}, "
+        f"{dataset}/shards/{name}: {counted(shards, 'shard')}, {counted(made['clips'], 'clip')}, "
         f"{clock(made['seconds'])}, {file_size(made['bytes'])}, version {made['version']}"
     )
     for split, part in made.get("splits", {}).items():

@@ -162,7 +162,7 @@ def as_table(plan: "ExportPlan") -> str:
         lines.append(f"{bucket.name:<18} {count(clips):>8} {clock(seconds):>9}")
     lines.append(f"used: {clock(plan.used_s)} of {clock(plan.all_s)} ({percent(plan.used_s / plan.all_s)})")
     for reason, (clips, seconds) in plan.reasons().items():
-        lines.append(f"left out: {clock(seconds)} of {count(clips)} clip{'s' * (clips != 1)}, {reason}")
+        lines.append(f"left out: {clock(seconds)} of {counted(clips, 'clip')}, {reason}")
     if plan.model:
         lines.append(f"lengths for {plan.model.name}, {plan.model.rate_fps} fps, and what they keep:")
         for lengths, seconds in {plan.lengths: plan.used_s, **plan.others}.items():
@@ -176,7 +176,7 @@ def as_table(plan: "ExportPlan") -> str:
 
 def _outcome(written: "Written", folder: str) -> str:
     there, removed = written.there, written.removed
-    said = [f"{folder}: {count(written.written)} clip{'s' * (written.written != 1)} written"]
+    said = [f"{folder}: {counted(written.written, 'clip')} written"]
     said += [f"{count(there)} were there"] * bool(there) + [f"{count(removed)} removed"] * bool(removed)
     if written.of_others:
         said.append(f"{count(written.of_others)} from other datasets stay")

@@ -25,6 +25,7 @@ from pipelines.dashboard.browse.takedown import takedown_routes
 from pipelines.dashboard.common.body_limit import BodyLimit
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.notices import JobNotice, outdated_notice, read_job
 from pipelines.dashboard.common.page import advise, background, fault, frame, head, html, notice, problem
 from pipelines.dashboard.common.page_work import query
@@ -197,13 +198,13 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
             view = await background(read_view, dataset, request.query_params)
             await background(dataset.bounds, view.rules, view.recorded)
         except (RulesError, DatasetError) as error:
-            html(problem(error, f"{base}/d/{quote(dataset.name)}"))
+            html(problem(error, dataset_link(dataset.name, base)))
             return View(Rules())
         return view
 
     async def warn(dataset: OpenDataset, view: View, *, is_judged: bool = False) -> None:
         """Say so if the view's decision is behind the dataset."""
-        link = f"{base}/d/{quote(dataset.name)}"
+        link = dataset_link(dataset.name, base)
         if content := await query(partial(outdated_notice, dataset, view.recorded, link, is_judged=is_judged)):
             html(content)
 
@@ -216,7 +217,7 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
     async def home() -> None:
         datasets = list(registry)
         if len(datasets) == 1 and not runs.listed():
-            ui.navigate.to(f"/d/{quote(datasets[0].name)}")  # NiceGUI puts what it is mounted under before it
+            ui.navigate.to(dataset_link(datasets[0].name))  # NiceGUI puts what it is mounted under before it
             return
         frame(registry, None, "", base)
         with ui.element("div").classes("home"):
@@ -225,11 +226,11 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
                     ui.label(name).style("font-size: 17px; font-weight: 650")
                     ui.label("training run").classes("hint")
             for dataset in datasets:
-                with ui.link(target=f"/d/{quote(dataset.name)}").classes("panel"):
+                with ui.link(target=dataset_link(dataset.name)).classes("panel"):
                     ui.label(dataset.name).style("font-size: 17px; font-weight: 650")
                     try:
                         scores = await background(dataset.refresh)
-                        clips = f"{formatting.count(scores.clips)} clip{'s' if scores.clips != 1 else ''}"
+                        clips = formatting.counted(scores.clips, "clip")
                         text = f"{clips}, {formatting.clock(scores.seconds)}"
                     except (DatasetError, SchemaError, OSError) as error:
                         text = str(error)
@@ -241,7 +242,7 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
         if dataset is not None:
             await background(can_mask, dataset.snapshot)  # else a switch would read it while all other users wait
             for warning in mixed_version_warnings(dataset.snapshot, dataset.snapshot.measured, str(dataset.dataset)):
-                advise(warning, f"{base}/d/{quote(name)}")
+                advise(warning, dataset_link(name, base))
             page = DecidePage(dataset, await asked(dataset, request), base)
             page.offer_training(registry.train_link)
             await ui.context.client.connected()

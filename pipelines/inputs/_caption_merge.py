@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 from curation.lists.reader import NoColumn
 from curation.plural import plural
+from pipelines.catalog.words.formatting import some_of
 from pipelines.inputs._caption_folder import CaptionFolder, sidecar_readers
 from pipelines.inputs._caption_tables import CAPTION_LINES, VIDEO_LINES
 from pipelines.inputs._sidecars import SUFFIXES, values_of
@@ -100,7 +101,7 @@ class _Merge:
         for name, videos in self.outcome.readers.items():
             if unused := [video for video in videos if video in wanted and wanted[video] != merged.get(video)]:
                 why = "an earlier table with time spans counts instead; send that table again with the new captions"
-                self.outcome.problems[name] = f"for {_some(unused)}, {why}"
+                self.outcome.problems[name] = f"for {some_of(unused, most=_NAMES_SHOWN)}, {why}"
 
     def _add_sidecar(self, name: str, data: bytes, videos: list[str]) -> None:
         """An `a.txt` that comes with a new `a.mov` is stored as `a.mov.txt`: an earlier `a.mp4` keeps its own."""
@@ -165,13 +166,8 @@ class _Merge:
             self.outcome.problems[name] = f"no column called caption has a text; {_HEADER}"
         elif unmatched := [key for key in table.rows if key not in readers]:
             rows = plural(len(unmatched), "row names", "rows name")
-            self.outcome.problems[name] = f"{rows} no video: {_some(unmatched)}"
+            self.outcome.problems[name] = f"{rows} no video: {some_of(unmatched, most=_NAMES_SHOWN)}"
 
 
 def _stem(name: str) -> str:
     return posixpath.splitext(posixpath.basename(name))[0]
-
-
-def _some(names: list[str]) -> str:
-    more = len(names) - _NAMES_SHOWN
-    return ", ".join(names[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")

@@ -23,10 +23,11 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions._parts import DecisionPart
 from pipelines.catalog.decisions.files import decision_parts, read_decision, saved_name
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
-from pipelines.catalog.rows.journal import AUDIT, CORRECTING, Change, Edits, counted
+from pipelines.catalog.rows.journal import AUDIT, CORRECTING, Change, Edits
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.verdicts.reasons import DROPPED_BY_HAND, OCCASIONAL
+from pipelines.catalog.words.formatting import clip_count
 from pipelines.catalog.words.reasons import reason_words
 
 ANSWERS = {
@@ -150,7 +151,7 @@ def audit_lines(result: Mapping[str, Any] | None) -> list[str]:
 def estimate_words(found: Mapping[str, Any], what: str) -> str:
     """Return an `Estimate` as in "91 % clean (84 to 96), from 100 clips"."""
     fraction, low, high = (round(100 * found[key]) for key in ("fraction", "low", "high"))
-    return f"{fraction} % {what} ({low} to {high}), from {counted(found['clips'])}"
+    return f"{fraction} % {what} ({low} to {high}), from {clip_count(found['clips'])}"
 
 
 def random_order(clip_ids: pa.ChunkedArray, seed: int) -> np.ndarray:

@@ -28,7 +28,7 @@ from curation.storage.arrow_memory import arrow_file
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows import corrected_columns, corrected_scores
 from pipelines.catalog.transaction import transaction
-from pipelines.catalog.words.formatting import count, some_of
+from pipelines.catalog.words.formatting import clip_count, some_of
 
 CAPTION, TRANSCRIPT, TAG = "caption", "transcript", "tag:"
 CONCEPT, YES = "concept:", "yes"
@@ -69,7 +69,7 @@ class Change:
 
     @property
     def words(self) -> str:
-        return "; ".join([f"{self.action} ({counted(self.clips)})", *conflict_warnings(self.conflicts)])
+        return "; ".join([f"{self.action} ({clip_count(self.clips)})", *conflict_warnings(self.conflicts)])
 
 
 def conflict_warnings(conflicts: Sequence[object]) -> list[str]:
@@ -78,10 +78,6 @@ def conflict_warnings(conflicts: Sequence[object]) -> list[str]:
         f"a clip now has conflicting choices. A drop or a yes wins, otherwise the earlier choice: {some_of(conflicts)}"
     )
     return [said] if conflicts else []
-
-
-def counted(clips: int) -> str:
-    return f"{count(clips)} clip{'s' * (clips != 1)}"
 
 
 class Edits:

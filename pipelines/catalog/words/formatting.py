@@ -8,7 +8,6 @@ from typing import Any, TypeGuard
 from curation.dataset.schema import BY_HAND
 from curation.lists.numbers import is_large_integer
 
-_NAMED = 8
 _OVER_FRAMES: dict[str, Callable[[list[float]], float]] = {"low": min, "high": max, "mean": fmean}
 
 
@@ -17,11 +16,11 @@ def _is_number(number: float | None) -> TypeGuard[float]:
     return number is not None and math.isfinite(number)
 
 
-def some_of(names: Iterable[object], separator: str = ", ") -> str:
+def some_of(names: Iterable[object], separator: str = ", ", *, most: int = 8) -> str:
     """Name the first few, and count the rest."""
     listed = list(map(str, names))
-    more = f" and {len(listed) - _NAMED} more" if len(listed) > _NAMED else ""
-    return separator.join(listed[:_NAMED]) + more
+    more = f" and {len(listed) - most} more" if len(listed) > most else ""
+    return separator.join(listed[:most]) + more
 
 
 def clock(seconds: float | None) -> str:

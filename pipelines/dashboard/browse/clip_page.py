@@ -6,7 +6,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
-from urllib.parse import quote
 
 from nicegui import ui
 
@@ -37,6 +36,7 @@ from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import has_thumbnail, shown_as_delivered, stored_media
 from pipelines.catalog.words.reasons import reason_words, reasons_words
 from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import dressed, figure, html, look, notice, part
 from pipelines.dashboard.common.page_work import query
 from pipelines.dashboard.common.view import View
@@ -213,7 +213,7 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
     if found is None:
         notice(f"This dataset has no clip {clip_id}.", bad=True)
         return None
-    row, link = found.row, f"{base}/d/{quote(dataset.name)}"
+    row, link = found.row, dataset_link(dataset.name, base)
     with ui.element("div").classes("clip-page"):
         with ui.element("section").classes("panel"):
             if row["media_file"] not in (None, "", PRUNED) and row["media_size"]:
@@ -228,13 +228,13 @@ def show_clip(dataset: OpenDataset, found: Found | None, clip_id: str, view: Vie
             ui.label(by).classes("hint").style("display: inline-block; margin: 0 10px")
             if found.copy:
                 words, copy_id = found.copy
-                ui.link(words, f"/d/{quote(dataset.name)}/clip/{copy_id}?{view.query()}").style("display: block")
+                ui.link(words, f"{dataset_link(dataset.name)}/clip/{copy_id}?{view.query()}").style("display: block")
             with ui.element("div").classes("chips").style("gap: 6px 18px"):
-                browse = f"/d/{quote(dataset.name)}/browse?{view.query()}"
+                browse = f"{dataset_link(dataset.name)}/browse?{view.query()}"
                 ui.link("Keep, drop or edit in Browse", f"{browse}&source={row['source_id']}&clip={clip_id}")
                 if row["embedding_model"] and not row["embedding_error"]:
                     ui.link("Find similar clips", f"{browse}&like={clip_id}")
-                ui.link("Back to deciding", f"/d/{quote(dataset.name)}?{view.query()}")
+                ui.link("Back to deciding", f"{dataset_link(dataset.name)}?{view.query()}")
             html(part("in_source", row))
             html(
                 part(
@@ -254,7 +254,7 @@ async def show_places(dataset: OpenDataset, found: Found, failed: ui.html, view:
     """Add to each failed rule where the clip lies among all clips."""
     with suppress(DatasetError, SchemaError):  # a job has replaced the files; the values still hold
         await query(partial(add_places, dataset, found.bounds, found.failed), is_saved=bool(view.saved))
-        failed.content = part("failed", found.failed, f"{base}/d/{quote(dataset.name)}")
+        failed.content = part("failed", found.failed, dataset_link(dataset.name, base))
 
 
 def _show_details(dataset: OpenDataset, found: Found) -> None:

@@ -2,7 +2,6 @@
 
 import base64
 from functools import partial
-from urllib.parse import quote
 
 import cv2
 from nicegui import ui
@@ -10,6 +9,7 @@ from nicegui import ui
 from pipelines.catalog.words.formatting import counted
 from pipelines.choices.review.marks import Mark, find_marks, settle_mark
 from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import background, html, may_change, part
 
 _HINT = "Logos and watermarks that recur in several videos. To add one, draw its box in Browse and learn again."
@@ -19,7 +19,7 @@ class MarksPage:
     """Lists the marks. `refresh` fills it in."""
 
     def __init__(self, dataset: OpenDataset, base: str) -> None:
-        self._dataset, self._link = dataset.dataset, f"{base}/d/{quote(dataset.name)}"
+        self._dataset, self._link = dataset.dataset, dataset_link(dataset.name, base)
         with ui.element("div").classes("below"):
             with ui.element("section").classes("panel"):
                 ui.label(_HINT).classes("hint")

@@ -18,13 +18,14 @@ from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.audit import ANSWERS, Audit, audit_lines
 from pipelines.catalog.queries.clip_list import ClipList
 from pipelines.catalog.rows.corrected_overlays import shown_boxes, sides_of
-from pipelines.catalog.rows.journal import Change, counted
+from pipelines.catalog.rows.journal import Change
 from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.scores.snapshot import at_places
 from pipelines.catalog.scores.videos import video_numbers
 from pipelines.catalog.verdicts.reasons import crop_limit, has_masks
 from pipelines.catalog.words import display
+from pipelines.catalog.words.formatting import clip_count
 from pipelines.catalog.words.reasons import reasons_words
 from pipelines.choices.review.queue import SCREEN, Queue
 from pipelines.dashboard.browse.browser import PAGE, Browser, Expired
@@ -87,7 +88,7 @@ def _queue_page(browser: Browser, key: str, offset: int) -> dict[str, Any]:
         elif place in queue.clips.about_overlays:
             tile["suspects"] = _suspects(row, example, limit)
     right, wrong, waiting = map(len, (queue.clips.right, queue.clips.wrong, queue.clips.waiting))
-    lines = [f"{counted(right + wrong)} answered, {wrong} of them overruled. {counted(waiting)} left."]
+    lines = [f"{clip_count(right + wrong)} answered, {wrong} of them overruled. {clip_count(waiting)} left."]
     return browser.summary(key) | {"clips": tiles, "review": {"lines": lines, "start": 0}}
 
 

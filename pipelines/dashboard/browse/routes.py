@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, Literal, NamedTuple, TypeVar
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 
 import numpy as np
 from fastapi import APIRouter, HTTPException, Query, Request
@@ -33,7 +33,7 @@ from pipelines.dashboard.browse.browser import PAGE, Browser, Expired
 from pipelines.dashboard.browse.corrections import MOST_IMAGES, filmstrip, footage_of
 from pipelines.dashboard.browse.edits import Edit, make_edit
 from pipelines.dashboard.common.datasets import OpenDataset, despite_compaction
-from pipelines.dashboard.common.navigation import navigation
+from pipelines.dashboard.common.navigation import dataset_link, navigation
 from pipelines.dashboard.common.notices import job_words, outdated_notice, read_job
 from pipelines.dashboard.common.page import head
 from pipelines.dashboard.common.proxy import check_may_change, why_read_only
@@ -103,17 +103,17 @@ def browse_routes(
 
     @router.get("/find")
     def find(request: Request, name: str) -> RedirectResponse:
-        return RedirectResponse(f"{base}/d/{quote(name)}/browse?{search_in_browse(request.query_params)}")
+        return RedirectResponse(f"{dataset_link(name, base)}/browse?{search_in_browse(request.query_params)}")
 
     @router.get("/review")
     def review(request: Request, name: str) -> RedirectResponse:
         return RedirectResponse(
-            f"{base}/d/{quote(name)}/browse?{urlencode({'review': _review.QUEUE, **request.query_params})}"
+            f"{dataset_link(name, base)}/browse?{urlencode({'review': _review.QUEUE, **request.query_params})}"
         )
 
     @router.get("/browse")
     def page(request: Request, name: str) -> HTMLResponse:
-        settings = {"link": f"{base}/d/{quote(name)}", "page": PAGE, "mayChange": request.scope.get("may_change", True)}
+        settings = {"link": dataset_link(name, base), "page": PAGE, "mayChange": request.scope.get("may_change", True)}
         settings |= {"mostStripImages": MOST_IMAGES, "screen": SCREEN, "whyReadOnly": why_read_only(request)}
         here = "review" if "review" in request.query_params else "browse"
         template = figures.environment().get_template("dashboard/browse/browse.html.j2")
@@ -178,7 +178,7 @@ def browse_routes(
             if job and (job.running or name not in runs):  # `ended` says how this page's own run stopped
                 status |= {"unfinished": {"words": job_words(job), "running": job.running}}
             view = read_view(data, request.query_params)
-            status |= {"outdated": outdated_notice(data, view.recorded, f"{base}/d/{quote(name)}")}
+            status |= {"outdated": outdated_notice(data, view.recorded, dataset_link(name, base))}
             return status | _scoring.outstanding(Browser(data, view))
 
     @router.get("/browse/scoring/command")

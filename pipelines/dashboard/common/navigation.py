@@ -1,5 +1,7 @@
 """The links to a dataset's pages, grouped by the steps of the work."""
 
+from urllib.parse import quote
+
 from pipelines.dashboard.common.registry import Registry
 from pipelines.report import figures
 
@@ -9,6 +11,14 @@ STEPS = {
     "Check": {"/browse": "Browse", "/review": "Review", "/marks": "Marks"},
     "Deliver": {"/shards": "Shards", "/export": "Export"},
 }
+
+
+def dataset_link(name: str, base: str = "") -> str:
+    """Return the path of a dataset's first page, which those of its other pages begin with.
+
+    `base`: what the dashboard is mounted under. NiceGUI's own links get that by themselves.
+    """
+    return f"{base}/d/{quote(name)}"
 
 
 def navigation(registry: Registry, name: str, here: str, base: str, home: str) -> str:

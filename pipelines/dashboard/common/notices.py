@@ -2,7 +2,6 @@
 
 from contextlib import suppress
 from typing import Any
-from urllib.parse import quote
 
 from nicegui import ui
 
@@ -10,6 +9,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, outdated
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import background, part
 from pipelines.job.status.live import LiveJob, read_live
 
@@ -44,8 +44,8 @@ class JobNotice:
         self._dataset = dataset
         with ui.element("div").classes("job-notice").props('role="status"') as self._box:
             self._words = ui.label()
-            self._progress = ui.link("Progress", f"/d/{quote(name)}/live")
-            self._result = ui.link("Show the result", f"/d/{quote(name)}{here}")
+            self._progress = ui.link("Progress", f"{dataset_link(name)}/live")
+            self._result = ui.link("Show the result", f"{dataset_link(name)}{here}")
         self._box.set_visibility(job is not None)
         self._show(job)
         ui.timer(_LOOK_S, self._look, immediate=False)

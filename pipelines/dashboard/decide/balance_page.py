@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
-from urllib.parse import quote
 
 from nicegui import ui
 
@@ -20,6 +19,7 @@ from pipelines.catalog.verdicts.balance import balance_groups
 from pipelines.catalog.verdicts.decide import judge
 from pipelines.catalog.verdicts.reasons import clips_with, crop_limit
 from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import dressed, html, offer, part
 from pipelines.dashboard.common.page_work import Abandoned, query
 from pipelines.dashboard.common.save_dialog import SaveDialog, save_decision
@@ -74,7 +74,7 @@ class BalancePage:
     """One browser's view. The other rules are those of its link."""
 
     def __init__(self, dataset: OpenDataset, view: View, base: str) -> None:
-        self.data, self.view, self.link = dataset, view, f"{base}/d/{quote(dataset.name)}"
+        self.data, self.view, self.link = dataset, view, dataset_link(dataset.name, base)
         self.name, self.shown = view.saved or "", _CLUSTERS
         self._began = view.recorded
         self.asked = (view.rule(BALANCE) or Rule(BALANCE)).as_data()

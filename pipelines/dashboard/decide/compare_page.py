@@ -18,6 +18,7 @@ from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import shown_with_outline
 from pipelines.catalog.words.reasons import menu_words, reasons_words
 from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.notices import outdated_notice
 from pipelines.dashboard.common.page import html, notice, part
 from pipelines.dashboard.common.page_work import Abandoned, query
@@ -31,7 +32,7 @@ class ComparePage:
     be compared before they are saved."""
 
     def __init__(self, dataset: OpenDataset, first: str | None, second: str | None, view: View, base: str) -> None:
-        self.data, self.view, self.link = dataset, view, f"{base}/d/{quote(dataset.name)}"
+        self.data, self.view, self.link = dataset, view, dataset_link(dataset.name, base)
         names = dataset.decisions()
         if view.saved is None and view.rules.rules:
             names.append(UNSAVED)

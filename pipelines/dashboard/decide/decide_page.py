@@ -7,7 +7,6 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial, reduce
 from typing import Any, TypeVar
-from urllib.parse import quote
 
 from nicegui import ui
 
@@ -28,6 +27,7 @@ from pipelines.catalog.words import formatting
 from pipelines.catalog.words.reasons import filter_words
 from pipelines.dashboard.common.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.common.examples import Examples, edges_html
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.notices import outdated_words
 from pipelines.dashboard.common.page import background, figure, html, may_change, notify, part
 from pipelines.dashboard.common.page_work import Abandoned, query
@@ -56,7 +56,7 @@ class DecidePage:
 
     def __init__(self, dataset: OpenDataset, view: View, base: str) -> None:
         self.data, self.view, self.base = dataset, view, base
-        self.link = f"{base}/d/{quote(dataset.name)}"
+        self.link = dataset_link(dataset.name, base)
         self.name = view.saved or ""  # of the decision that the rules began with
         self._began = view.recorded
         self.what: WhatIf | None = None
@@ -465,7 +465,7 @@ class DecidePage:
         if self.view.saved is None:
             SaveDialog(self.data.dataset, self.name or "default", self._save_and_export)
         elif await self._as_saved():
-            ui.navigate.to(f"/d/{quote(self.data.name)}/export?{View(self.view.rules, self.view.recorded).query()}")
+            ui.navigate.to(f"{dataset_link(self.data.name)}/export?{View(self.view.rules, self.view.recorded).query()}")
 
     async def _save_and_export(self, name: str) -> bool:
         if is_saved := await self._save(name):
@@ -495,4 +495,4 @@ class DecidePage:
             return
         if self.view.saved and not await self._as_saved():
             return
-        ui.navigate.to(f"/d/{quote(self.data.name)}/download.{kind}?{self.view.query()}")
+        ui.navigate.to(f"{dataset_link(self.data.name)}/download.{kind}?{self.view.query()}")

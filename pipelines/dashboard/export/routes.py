@@ -5,7 +5,7 @@ from collections import OrderedDict
 from functools import partial
 from itertools import islice
 from typing import Annotated, Any, Literal
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 
 from fastapi import APIRouter, HTTPException, Query, Request
 from fastapi.responses import HTMLResponse, Response
@@ -16,11 +16,11 @@ from curation.errors import CannotDecode
 from curation.scorers.captions.kinds import CAPTIONS
 from curation.storage.storage import Storage
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.words.formatting import clip_count, count
+from pipelines.catalog.words.formatting import clip_count, counted
 from pipelines.dashboard.common.archive import tar_of
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.files import check_parts
-from pipelines.dashboard.common.navigation import navigation
+from pipelines.dashboard.common.navigation import dataset_link, navigation
 from pipelines.dashboard.common.notices import outdated_notice
 from pipelines.dashboard.common.page import head, offer
 from pipelines.dashboard.common.proxy import check_may_change, is_at_this_machine
@@ -81,7 +81,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
     def part(macro: str, name: str, decision: str, **values: Any) -> str:
         template = figures.environment().get_template("dashboard/export/parts.html.j2")
         links = {
-            "link": f"{base}/d/{quote(name)}",
+            "link": dataset_link(name, base),
             "query": urlencode({"decision": decision}),
             "no_caption": NO_CAPTION,
         }
@@ -96,7 +96,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         with opened(name) as data:
             decisions = data.decisions()
         settings = {
-            "link": f"{base}/d/{quote(name)}",
+            "link": dataset_link(name, base),
             "mayChange": request.scope.get("may_change", True),
             "anyFolder": any_folder(request),
             "decisions": decisions,
@@ -113,7 +113,7 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
         """A request of its own: the plan must not wait for a large dataset to open."""
         with opened(name) as data:
             data.refresh()
-            return {"html": outdated_notice(data, read_decision(data.dataset, decision), f"{base}/d/{quote(name)}")}
+            return {"html": outdated_notice(data, read_decision(data.dataset, decision), dataset_link(name, base))}
 
     @router.get("/plan")
     def plan(request: Request, name: str, choices: Form) -> dict[str, Any]:
@@ -261,4 +261,4 @@ class Writing(Task):
 
 
 def _files(number: int) -> str:
-    return f"{count(number)} video file{'s' if number != 1 else ''}"
+    return counted(number, "video file")

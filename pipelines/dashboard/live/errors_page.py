@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from typing import Any
-from urllib.parse import quote
 
 import numpy as np
 import pyarrow as pa
@@ -16,6 +15,7 @@ from pipelines.catalog.scores.by_part import Scores, most_first
 from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.words.reasons import no_clip_words
 from pipelines.dashboard.common.datasets import OpenDataset
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import html, notice, part
 
 _NO_CLIP = "video without a clip"
@@ -27,7 +27,7 @@ _VIDEOS = 200  # listed per reason
 
 def read_errors(dataset: OpenDataset, base: str) -> list[dict[str, Any]]:
     """What went wrong: groups with `where`, `reason`, `count` and `examples`."""
-    return _sources(dataset) + _scores(dataset, f"{base}/d/{quote(dataset.name)}")
+    return _sources(dataset) + _scores(dataset, dataset_link(dataset.name, base))
 
 
 def show_errors(groups: list[dict[str, Any]]) -> None:

@@ -22,6 +22,7 @@ from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.words import display
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.files import ranged
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import head
 from pipelines.dashboard.common.registry import Registry, Runs, real_place
 from pipelines.dashboard.common.static_files import static_link
@@ -245,7 +246,7 @@ def link_clips(run: RunFolder, clips: Sequence[StepClip], datasets: Registry, ba
         wanted = [clip for clip in clips if not clip.video]
         if wanted and (data := datasets.get(name)) is not None:
             with suppress(DatasetError, SchemaError, OSError):  # its own pages say what is wrong with it
-                if link := _link(data.pinned(), export, wanted, f"{base}/d/{quote(name)}"):
+                if link := _link(data.pinned(), export, wanted, dataset_link(name, base)):
                     links[name] = link
     return links
 

@@ -7,7 +7,6 @@ from contextlib import suppress
 from fractions import Fraction
 from functools import partial
 from typing import Any, Literal, NamedTuple
-from urllib.parse import quote
 
 from fastapi import APIRouter, HTTPException, Request
 from fastapi.responses import HTMLResponse, Response
@@ -26,7 +25,7 @@ from pipelines.catalog.verdicts.decide import judge
 from pipelines.catalog.words.formatting import clip_count, size
 from pipelines.dashboard.common.archive import all_files, tar_of
 from pipelines.dashboard.common.datasets import OpenDataset
-from pipelines.dashboard.common.navigation import navigation
+from pipelines.dashboard.common.navigation import dataset_link, navigation
 from pipelines.dashboard.common.notices import outdated_notice
 from pipelines.dashboard.common.page import head, offer
 from pipelines.dashboard.common.proxy import check_may_change
@@ -156,7 +155,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
 
     @router.get("")
     def page(request: Request, name: str) -> HTMLResponse:
-        settings = {"link": f"{base}/d/{quote(name)}", "mayChange": request.scope.get("may_change", True)}
+        settings = {"link": dataset_link(name, base), "mayChange": request.scope.get("may_change", True)}
         settings["hasUnsavedRules"] = "rules" in request.query_params
         template = figures.environment().get_template("dashboard/shards/page.html.j2")
         around = {
@@ -168,7 +167,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
 
     @router.get("/exports")
     def exports(name: str) -> dict[str, str]:
-        link = f"{base}/d/{quote(name)}"
+        link = dataset_link(name, base)
         with opened(name) as data:
             data.refresh()
             rows = export_rows(data.dataset)
@@ -239,7 +238,7 @@ def shards_routes(registry: Registry, runs: Runs, base: str, home: str, train_li
         with opened(name) as data:
             if asked.export not in data.decisions():
                 raise HTTPException(404, f"there is no decision called {asked.export}")
-        link = f"{base}/d/{quote(name)}"
+        link = dataset_link(name, base)
         options = asked.model_dump(include={"codec", "header_crop", "renew"})
         return start(name, lambda: WritingShards(data, asked.export, link, holds_out=asked.hold_out, **options))
 

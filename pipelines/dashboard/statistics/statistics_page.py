@@ -4,7 +4,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 
 from nicegui import ui
 
@@ -20,6 +20,7 @@ from pipelines.catalog.verdicts.reasons import Bound
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.examples import cards_clips_html
+from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import html, macro, section
 from pipelines.dashboard.common.page_work import query
 from pipelines.dashboard.common.view import View
@@ -87,7 +88,7 @@ def show_statistics(dataset: OpenDataset, told: Told, view: View, base: str = ""
     folds = [fold for fold in _folds(dataset, told, view, others, link) if fold.content.strip()]
 
     def choose(event: Any) -> None:
-        ui.navigate.to(f"/d/{quote(dataset.name)}/statistics?{urlencode({'decision': event.value})}")
+        ui.navigate.to(f"{dataset_link(dataset.name)}/statistics?{urlencode({'decision': event.value})}")
 
     with ui.element("div").classes("top choice"):
         choice = ui.select(told.decisions, label="Decision", value=view.saved, on_change=choose)
@@ -118,7 +119,7 @@ def _query_of(tier: Tier) -> str:
 
 
 def _link(dataset: OpenDataset, told: Told, base: str) -> str:
-    return "" if told.is_preview else f"{base}/d/{quote(dataset.name)}"  # the other pages do not know the job's filters
+    return "" if told.is_preview else dataset_link(dataset.name, base)  # the other pages do not know the job's filters
 
 
 def _overview(dataset: OpenDataset, told: Told, view: View, link: str) -> str:

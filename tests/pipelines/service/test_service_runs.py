@@ -240,7 +240,7 @@ def test_a_run_may_update_only_its_owners_shards_and_a_check_updates_none(servic
     assert submit(service).status_code == 201
     assert files(corpus / "shards") == before
     if not is_own:
-        service.jobs._store.write(service.jobs.get("corpus").record.but(owner="somebody else"))
+        service.jobs.store.write(service.jobs.get("corpus").record.but(owner="somebody else"))
     with mock.patch.object(service.ray, "submit_run") as submitted:
         service.jobs.tick()
     policy = json.loads(submitted.call_args.kwargs["environment"][VARIABLE])

@@ -110,7 +110,7 @@ def test_samples_are_limited_in_number_and_time(service: Service, monkeypatch: p
     refused(submit(service), 429, "3 samples that are not finished")
     service.jobs.tick()
     folder = service.jobs.storage(first)
-    service.jobs._store.write(service.jobs.get(first).record.but(started="2020-01-01T00:00:00Z"))
+    service.jobs.store.write(service.jobs.get(first).record.but(started="2020-01-01T00:00:00Z"))
     folder.write(PROGRESS, b"video 1 of 2")
     for _ in range(3):
         service.jobs.tick()
