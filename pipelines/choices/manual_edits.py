@@ -28,10 +28,10 @@ from pipelines.catalog.rows.journal import (
     Edits,
     Values,
     conflict_warnings,
-    counted,
 )
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.transaction import transaction
+from pipelines.catalog.words.formatting import clip_count
 from pipelines.choices import corrections
 from pipelines.choices.clip_changes import changing
 from pipelines.choices.footage.layouts import count_pruned
@@ -165,14 +165,14 @@ def _undo(edits: Edits, number: int | None) -> str:
     since = max(0, change.clips - (made.clips if made else 0))
     left = f"; left alone, because changed again since: {since}" * bool(since)
     warnings = conflict_warnings(made.conflicts if made else ())
-    return "; ".join([f"undone: {change.action} ({counted(change.clips - since)}){left}", *warnings])
+    return "; ".join([f"undone: {change.action} ({clip_count(change.clips - since)}){left}", *warnings])
 
 
 def choice_words(choices: Mapping[str, str]) -> str:
     """Such as "kept 2 clips, dropped 1 clip"."""
     words = {"keep": "kept {}", "drop": "dropped {}", "": "left {} to the rules"}
     counts = Counter(choices.values())
-    return ", ".join(text.format(counted(counts[key])) for key, text in words.items() if counts[key]) or "no clips"
+    return ", ".join(text.format(clip_count(counts[key])) for key, text in words.items() if counts[key]) or "no clips"
 
 
 def with_manual(rules: Rules, choices: Mapping[str, str]) -> tuple[Rules, dict[str, str]]:

@@ -42,9 +42,9 @@ from pipelines.catalog.decisions._parts import write_unsaved as write_unsaved
 from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.migrations.steps import migrated_decision
 from pipelines.catalog.rows.parts import is_large
-from pipelines.catalog.scores.by_part import Scores
-from pipelines.catalog.scores.score_table import read_parquet
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.spill import local_file
+from pipelines.catalog.tables.sql import read_parquet
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.verdicts import decide as decisions
 from pipelines.catalog.verdicts.reasons import Bound, judged_score, read_for
@@ -173,7 +173,7 @@ def _record(dataset: Dataset, name: str) -> bytes:
     return metadata[_RECORD]
 
 
-def bounds_of(scores: Scores, decision: dict[str, Any]) -> list[Bound]:
+def bounds_of(scores: Snapshot, decision: dict[str, Any]) -> list[Bound]:
     """The recorded bounds of a decision, as they were resolved then, with the rules as they were given."""
     given = {score: entry["rule"] for score, entry in decision["rules"].items()}
     found, crop = [], decision.get("crop") == "auto"
@@ -188,7 +188,7 @@ def bounds_of(scores: Scores, decision: dict[str, Any]) -> list[Bound]:
     return found
 
 
-def outdated(scores: Scores, bounds: Sequence[Bound], decision: dict[str, Any]) -> bool:
+def outdated(scores: Snapshot, bounds: Sequence[Bound], decision: dict[str, Any]) -> bool:
     """Whether a decision's recorded bounds say something else of the clips of now than it recorded."""
     if decision["clips"]["candidates"] != scores.clips:
         return True
@@ -209,7 +209,7 @@ def with_choices(dataset: Dataset, rules: Rules, name: str, seen: Rules | None =
 
 
 def write_decision(
-    dataset: Dataset, scores: Scores, rules: Rules, name: str, seen: Rules | None = None
+    dataset: Dataset, scores: Snapshot, rules: Rules, name: str, seen: Rules | None = None
 ) -> dict[str, Any]:
     """Apply rules to every clip and save the decision, `with_choices`. Returns its record.
 
@@ -224,7 +224,7 @@ def write_decision(
         return save(dataset, scores, decisions.resolve(scores, with_choices(dataset, rules, name, seen)), name)
 
 
-def save(dataset: Dataset, scores: Scores, bounds: Sequence[Bound], name: str) -> dict[str, Any]:
+def save(dataset: Dataset, scores: Snapshot, bounds: Sequence[Bound], name: str) -> dict[str, Any]:
     """Save what bounds say of every clip. Returns the record. The caller is in a transaction."""
     if not is_large(dataset):
         schema, rows = decided_rows(scores, bounds)
@@ -235,7 +235,7 @@ def save(dataset: Dataset, scores: Scores, bounds: Sequence[Bound], name: str) -
     return record
 
 
-def decided_rows(scores: Scores, bounds: Sequence[Bound]) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
+def decided_rows(scores: Snapshot, bounds: Sequence[Bound]) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
     """The schema and the rows of a decision's file."""
     if (fraction := fraction_of(bounds)) is None:
         return decisions.TABLE, decisions.decided(scores, bounds)

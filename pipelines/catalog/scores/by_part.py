@@ -6,7 +6,6 @@ from typing import Any
 
 import numpy as np
 
-from pipelines.catalog.scores import part_scores, score_columns, snapshot
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores, reusable
 from pipelines.catalog.scores.score_columns import (
@@ -59,9 +58,3 @@ def tallies(scores: Snapshot, names: Sequence[str]) -> dict[str, Counter[str]]:
 def _tallies(part: PartScores, names: Sequence[str]) -> dict[str, dict[str, int]]:
     table = part.stored(names)
     return {name: value_counts(table[name]) for name in names}
-
-
-# Until their last users import them from their modules:
-Scores = Snapshot
-at_places, stored_rows = snapshot.at_places, snapshot.stored_rows
-lasting, most_first = part_scores.lasting, score_columns.most_first

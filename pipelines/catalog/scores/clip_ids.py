@@ -6,7 +6,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.large_columns import ODD, id_numbers  # noqa: F401
+from curation.dataset.large_columns import id_numbers
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores, lasting
 from pipelines.catalog.scores.snapshot import Snapshot, stored_rows

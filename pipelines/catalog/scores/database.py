@@ -9,6 +9,7 @@ import uuid
 import weakref
 from collections import deque
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -67,12 +68,14 @@ class Database:
                 self._by_thread[thread] = self._by_thread[None].cursor()
             return self._by_thread[thread]
 
-    def on_disk(self, relation: str, tables: Iterator[pa.Table], call: str) -> None:
-        """Give the calling thread this relation through a file. The next one with the same `call` reuses the file."""
+    @contextmanager
+    def on_disk(self, relation: str, tables: Iterator[pa.Table], call: str) -> Iterator[None]:
+        """Give the calling thread this relation through a file. The next block with the same `call` reuses the file."""
         spilled = self._spilled.get(relation)
         if spilled is None or spilled.call != call:
             spilled = self._spilled[relation] = _Spilled(self._folder.name, call, tables)
         self.connection().execute(f"CREATE OR REPLACE TEMP VIEW {relation} AS FROM {read_parquet([str(spilled.path)])}")
+        yield  # meanwhile, `spilled` keeps the file although another thread replaces it
 
 
 # ----------------------------------------------------------------------------------------------------------------------

@@ -258,9 +258,6 @@ class PartScores:
         """These columns of all clips. Those with few different texts may be dictionaries."""
         return self.file.read(names, repetitive(names))
 
-    def stream(self, names: Sequence[str]) -> list[tuple[slice, pa.Table]]:
-        return [(slice(0, self.clips), self.read(names))]
-
     def stored(self, names: Sequence[str]) -> pa.Table:
         """These columns of all clips, in the types of the schema."""
         return self.every(Spaced(1), names)

@@ -103,7 +103,6 @@ class Snapshot:
         self.con = cast("duckdb.DuckDBPyConnection", self._database)
         if any(name.startswith(_LIVE_SOURCES) for name in self._stamps):
             self._database.connection()  # later, it would have the videos that the job commits meanwhile
-        self.tagged = self.edits.tagged
         self.joined_parts = joined_parts(self.clip_files)
         self.gates: list[str] = []
         self.labels: dict[str, list[str]] = {}
@@ -329,8 +328,8 @@ class Snapshot:
         """
         tables = self.map(function, *arguments, step=step, columns=columns)
         if len(self._parts) > 1:
-            self._database.on_disk(relation, tables, digest_of(function, arguments))
-            yield
+            with self._database.on_disk(relation, tables, digest_of(function, arguments)):
+                yield
             return
         self.con.register(relation, pa.concat_tables(tables))
         try:

@@ -24,19 +24,20 @@ import pyarrow.compute as pc
 
 from curation.advice import Advised
 from curation.dataset import schema
+from curation.dataset.large_columns import ODD
 from curation.lists.numbers import EXACT_FLOATS
 from curation.rules.columns import Column, has_integers, precision
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG, Rule, Rules, RulesError
 from curation.rules.sampling_rules import COPIES
-from pipelines.catalog.scores.by_part import Scores, as_set, lasting, reusable
-from pipelines.catalog.scores.clip_ids import ODD, clip_numbers
+from pipelines.catalog.scores.by_part import as_set
+from pipelines.catalog.scores.clip_ids import clip_numbers
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.large_integers import integer_at
-from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.part_scores import PartScores, lasting, reusable
 from pipelines.catalog.scores.ranks import CountedRanks, Within, ranks_within
-from pipelines.catalog.scores.score_columns import over_blocks
-from pipelines.catalog.scores.score_table import high_column, low_column
+from pipelines.catalog.scores.score_columns import high_column, low_column, over_blocks
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import trims
 from pipelines.catalog.verdicts import balance as _balance
 from pipelines.catalog.verdicts import split as _split
@@ -77,7 +78,7 @@ class Population:
         clips: None for all clips.
     """
 
-    def __init__(self, scores: Scores, clips: ClipSet | None, masked: Masked | None = None) -> None:
+    def __init__(self, scores: Snapshot, clips: ClipSet | None, masked: Masked | None = None) -> None:
         self._scores, self.clips, self._masked = scores, clips, masked
         self._ranks: dict[str, CountedRanks] = {}
 
@@ -95,7 +96,7 @@ class Population:
         return self._ranks[column]
 
 
-def population(scores: Scores, among: Rules | None, *, crop: bool, within: ClipSet | None = None) -> Population:
+def population(scores: Snapshot, among: Rules | None, *, crop: bool, within: ClipSet | None = None) -> Population:
     """Return the clips that these rules keep of those `within`. With `crop`, only those that a crop can deliver."""
     if among is None:
         return Population(scores, within)
@@ -111,7 +112,7 @@ def population(scores: Scores, among: Rules | None, *, crop: bool, within: ClipS
     return latest_answer(scores, AMONG, rules, find)  # a slider asks for the same one at every step
 
 
-def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None = None) -> list[Bound]:
+def resolve(scores: Snapshot, rules: Rules, *, within: ClipSet | np.ndarray | None = None) -> list[Bound]:
     """Absolute bounds for every rule. Raises RulesError for a score that this dataset does not have.
 
     `within`: the clips, or their places, that percentages, `copies` and `balance` refer to; by default all.
@@ -166,13 +167,13 @@ def resolve(scores: Scores, rules: Rules, *, within: ClipSet | np.ndarray | None
     return [_with_fraction(scores, bound, bounds) for bound in bounds]
 
 
-def _check_masks(scores: Scores) -> None:
+def _check_masks(scores: Snapshot) -> None:
     if scores.measured[scores.score("crop_area").name].scored and not can_mask(scores):
         fact = f"{OVERLAYS}: this dataset's clips have no overlay positions"
         raise RulesError(Advised(fact, "; `clipmill score DATASET` adds that", "complete"))
 
 
-def can_mask(scores: Scores) -> bool:
+def can_mask(scores: Snapshot) -> bool:
     """Whether any clip has the boxes of its overlays."""
     return bool(scores.measured[scores.score("mask_area").name].scored)
 
@@ -185,7 +186,7 @@ def _percentiles(rule: Rule, score: schema.Score, among: Population) -> Iterator
         yield False, ranks, ranks.count - 1 - int(rule.drop_highest * ranks.count)
 
 
-def _with_fraction(scores: Scores, bound: Bound, bounds: Sequence[Bound]) -> Bound:
+def _with_fraction(scores: Snapshot, bound: Bound, bounds: Sequence[Bound]) -> Bound:
     """A number of validation videos becomes the fraction that holds out as many of those that the other rules keep."""
     if bound.rule.videos is None:
         return bound
@@ -196,7 +197,7 @@ def _with_fraction(scores: Scores, bound: Bound, bounds: Sequence[Bound]) -> Bou
     return replace(bound, rule=replace(bound.rule, videos=None, fraction=fraction))
 
 
-def _was_asked(scores: Scores, score: schema.Score) -> bool:
+def _was_asked(scores: Snapshot, score: schema.Score) -> bool:
     """Whether a clip has an error for this score, or for the one that the column is derived from."""
     origin = score.reads[0] if isinstance(score, Column) else score.name
     if origin not in (each.name for each in scores.filterable):
@@ -269,7 +270,7 @@ _DENSE_BITS = 16  # up to here every combination of reasons has a place in a tab
 _MASK_BITS = 64  # beyond, masks are Python's integers
 
 
-def outcome(scores: Scores, bounds: Sequence[Bound]) -> Outcome:
+def outcome(scores: Snapshot, bounds: Sequence[Bound]) -> Outcome:
     """Apply bounds to every clip."""
     return judge(scores, bounds).outcome
 
@@ -279,7 +280,7 @@ def outcome_of(scores: PartScores, found: Sequence[Reason], made: np.ndarray) ->
     return _counted(found, made, scores.durations_us)
 
 
-def trims_of(scores: Scores, bounds: Sequence[Bound]) -> Outcome | None:
+def trims_of(scores: Snapshot, bounds: Sequence[Bound]) -> Outcome | None:
     """With `crop: auto`, return the outcome of the trimmed clips, whose seconds are those that they lose.
 
     A mask may occur once for each part.
@@ -289,7 +290,7 @@ def trims_of(scores: Scores, bounds: Sequence[Bound]) -> Outcome | None:
     return remembered(scores, "trims", bounds, lambda: _trims(scores, reasons(scores, bounds)))
 
 
-def _trims(scores: Scores, found: list[Reason]) -> Outcome:
+def _trims(scores: Snapshot, found: list[Reason]) -> Outcome:
     parts = list(scores.map(_part_trims, found, step="counting trims", columns=columns_read(found)))
     kinds = {"masks": object if len(found) > _MASK_BITS else np.uint64, "clips": np.int64, "us": np.int64}
     columns = (np.array([value for part in parts for value in part[name]], kind) for name, kind in kinds.items())
@@ -348,12 +349,12 @@ class Judged:
     failing: tuple[int, ...] = ()
 
 
-def judge(scores: Scores, bounds: Sequence[Bound]) -> Judged:
+def judge(scores: Snapshot, bounds: Sequence[Bound]) -> Judged:
     """Apply bounds part by part."""
     return remembered(scores, "judged", bounds, lambda: _judged(scores, reasons(scores, bounds)))
 
 
-def _judged(scores: Scores, found: list[Reason]) -> Judged:
+def _judged(scores: Snapshot, found: list[Reason]) -> Judged:
     clips, us, total, bits = Counter[int](), Counter[int](), 0, []
     failing = np.zeros(len(found), np.int64)
     for some in scores.map(judge_part, found, step="counting", columns=columns_read(found)):
@@ -388,7 +389,7 @@ def reason_columns(found: Sequence[Reason], made: np.ndarray) -> list[pa.Array]:
 
 
 def decided(
-    scores: Scores, bounds: Sequence[Bound], *, extra: Sequence[str] = (), batch_rows: int = 65536
+    scores: Snapshot, bounds: Sequence[Bound], *, extra: Sequence[str] = (), batch_rows: int = 65536
 ) -> Iterator[pa.RecordBatch]:
     """The rows of decisions/NAME.parquet (schema TABLE), in order of clip_id; `extra` columns of clips/ behind them."""
     found = reasons(scores, bounds)
@@ -408,7 +409,7 @@ def decided_part(part: PartScores, found: Sequence[Reason], extra: Sequence[str]
     return rows
 
 
-def summary(scores: Scores, bounds: Sequence[Bound]) -> dict[str, Any]:
+def summary(scores: Snapshot, bounds: Sequence[Bound]) -> dict[str, Any]:
     """decisions/NAME.yaml without its name: the rules as given, their resolved values, and counts."""
     judged = judge(scores, bounds)
     result = judged.outcome
@@ -474,7 +475,7 @@ def repairs(scores: PartScores) -> dict[str, np.ndarray]:
     return {"cropped": cropped, "trimmed": shrinks("frames"), "retimed": shrinks("rate_fps")}
 
 
-def repaired(scores: Scores, kept: ClipSet, bounds: Sequence[Bound] = ()) -> dict[str, ClipSet]:
+def repaired(scores: Snapshot, kept: ClipSet, bounds: Sequence[Bound] = ()) -> dict[str, ClipSet]:
     """`repairs` of the kept clips, and if the bounds say `overlays: mask`, those that are `masked` instead."""
     kinds = {kind: clips & kept for kind, clips in scores.once("repairs", lambda: _repairs(scores)).items()}
     if masked := masked_clips(scores, bounds):
@@ -482,7 +483,7 @@ def repaired(scores: Scores, kept: ClipSet, bounds: Sequence[Bound] = ()) -> dic
     return kinds
 
 
-def _repairs(scores: Scores) -> dict[str, ClipSet]:
+def _repairs(scores: Snapshot) -> dict[str, ClipSet]:
     found = list(scores.map(_repair_bits, step="counting repairs"))
     return {kind: ClipSet.joined(scores.part_starts, (some[kind] for some in found)) for kind in found[0]}
 
@@ -498,7 +499,7 @@ def _trimmed_ms(part: PartScores, clips: ClipSet) -> int:
     return int(lost_ms[clips.has(rows)].sum())
 
 
-def digest(scores: Scores, bounds: Sequence[Bound]) -> str:
+def digest(scores: Snapshot, bounds: Sequence[Bound]) -> str:
     """What bounds say of every clip, in 16 digits: others once clips came, went, or were scored anew with another
     outcome; the same in whatever order and files the rows are."""
     return judge(scores, bounds).digest

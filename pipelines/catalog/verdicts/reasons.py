@@ -27,13 +27,14 @@ from curation.rules.matching import refused
 from curation.rules.repairs import MAX_OF_FACE, OVERLAYS
 from curation.rules.rules import Rule, Rules
 from curation.rules.sampling_rules import BALANCE, COPIES, SPLIT
-from pipelines.catalog.scores.by_part import Scores, as_set, at_places, clips_where
+from pipelines.catalog.rows.sets import read_set
+from pipelines.catalog.scores.by_part import as_set, clips_where
 from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.large_integers import clips_beyond, needs_integers
 from pipelines.catalog.scores.part_scores import PartScores, digest_of, score_of
-from pipelines.catalog.scores.score_columns import is_absent
-from pipelines.catalog.scores.score_table import high_column, listed_ids, low_column
+from pipelines.catalog.scores.score_columns import high_column, is_absent, low_column
+from pipelines.catalog.scores.snapshot import Snapshot, at_places
 from pipelines.catalog.verdicts import balance as _balance
 from pipelines.catalog.verdicts import split as _split
 from pipelines.catalog.verdicts.copies import COPY_OF_REMOVED, DEDUPLICATING, Contest, contest_of, worse_copies
@@ -74,7 +75,7 @@ class Bound:
         return data | {key: listed for key, listed in self.rule.as_data().items() if isinstance(listed, list)}
 
 
-def judged_score(scores: Scores, name: str, crop: bool) -> Score:
+def judged_score(scores: Snapshot, name: str, crop: bool) -> Score:
     """What a rule on `name` reads: with `crop: auto` its value inside the clean rectangle, where that is measured."""
     plain, twin = scores.score(name), f"{name}.cropped"
     if crop and any(each.name == twin for each in scores.filterable):
@@ -84,7 +85,7 @@ def judged_score(scores: Scores, name: str, crop: bool) -> Score:
     return plain
 
 
-def read_for(scores: Scores, names: Sequence[str], crop: bool) -> None:
+def read_for(scores: Snapshot, names: Sequence[str], crop: bool) -> None:
     """Announce what rules on these names will ask `scores` for."""
     scores.read([*names, *(f"{name}.cropped" for name in names if crop)])
 
@@ -111,12 +112,12 @@ class Masked(NamedTuple):
         return self.uncropped if twin in UNCROPPED else self.clips
 
 
-def masked_score(scores: Scores, name: str) -> Score | None:
+def masked_score(scores: Snapshot, name: str) -> Score | None:
     """What a rule on `name` reads of a masked clip; None if that is what it reads of the others."""
     return scores.score(f"{name}.masked") if f"{name}.masked" in scores.by_name else None
 
 
-def masked_clips(scores: Scores, bounds: Sequence[Bound]) -> Masked | None:
+def masked_clips(scores: Snapshot, bounds: Sequence[Bound]) -> Masked | None:
     """None without `overlays: mask`."""
     area, limit = next((each.rule.mask for each in bounds if each.rule.score == OVERLAYS), None), crop_limit(bounds)
     if area is None or limit is None:
@@ -192,7 +193,7 @@ def columns_read(found: Sequence[Reason]) -> list[str]:
     return [column for column in columns if column not in ("gate", "place", "")]
 
 
-def reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
+def reasons(scores: Snapshot, bounds: Sequence[Bound]) -> list[Reason]:
     """Every way in which a clip can fail these bounds: by hand, then gates, then the rules in their order."""
     found = first_reasons(scores, bounds)
     for text, name, where in remembered(scores, "last reasons", bounds, partial(_last, scores, bounds, found[:])):
@@ -200,7 +201,7 @@ def reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
     return found
 
 
-def first_reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
+def first_reasons(scores: Snapshot, bounds: Sequence[Bound]) -> list[Reason]:
     """Return the `reasons` without those of `LAST_FILTERS`."""
     found: list[Reason] = []
 
@@ -232,7 +233,7 @@ def first_reasons(scores: Scores, bounds: Sequence[Bound]) -> list[Reason]:
     return found
 
 
-def _outside_sets(scores: Scores, rule: Rule) -> ClipSet:
+def _outside_sets(scores: Snapshot, rule: Rule) -> ClipSet:
     """Return the clips that a rule on `found` drops."""
 
     def members(sets: Sequence[str]) -> ClipSet:
@@ -245,7 +246,7 @@ def _outside_sets(scores: Scores, rule: Rule) -> ClipSet:
 
 
 def _tests(
-    scores: Scores, score: Score, rule: Rule, low: float | None, high: float | None
+    scores: Snapshot, score: Score, rule: Rule, low: float | None, high: float | None
 ) -> Iterator[tuple[str, str, Callable[[np.ndarray], np.ndarray]]]:
     """Each way to break a rule with these bounds: its word, the column that it looks at, and which values break it."""
     for side, bound, column_of, breaks in (
@@ -268,7 +269,7 @@ def _tests(
         yield "label", score.name, test
 
 
-def passing_and_breaking(scores: Scores, score: Score, rule: Rule) -> tuple[ClipSet, ClipSet]:
+def passing_and_breaking(scores: Snapshot, score: Score, rule: Rule) -> tuple[ClipSet, ClipSet]:
     """Return which clips pass a rule without percentages, and which break it. One without a value does neither.
 
     These are a decision's own tests, without its gates and manual choices. `score` is what the rule reads; a label
@@ -286,14 +287,14 @@ def _absent_and_broken(part: PartScores, found: Sequence[Reason]) -> tuple[np.nd
     return absent.bits, ClipSet.any_of(part.clips, broken).bits
 
 
-def remembered(scores: Scores, question: str, bounds: Sequence[Bound], answer: Callable[[], _T]) -> _T:
+def remembered(scores: Snapshot, question: str, bounds: Sequence[Bound], answer: Callable[[], _T]) -> _T:
     """The answer, kept for the latest bounds: a page or a report asks several questions about the same ones."""
     if any(bound.within is not None or bound.rule.score == FOUND.name for bound in bounds):
         return answer()  # a set of clips can change under its name
-    return latest_answer(scores, question, (*bounds, digest_of(scores.tagged(COPY_OF_REMOVED))), answer)
+    return latest_answer(scores, question, (*bounds, digest_of(scores.edits.tagged(COPY_OF_REMOVED))), answer)
 
 
-def latest_answer(scores: Scores, question: Hashable, key: Hashable, answer: Callable[[], _T]) -> _T:
+def latest_answer(scores: Snapshot, question: Hashable, key: Hashable, answer: Callable[[], _T]) -> _T:
     """Return the answer, which is kept for the latest few keys."""
     memo: dict[Hashable, _T] = scores.once(question, dict)
     with suppress(KeyError):
@@ -304,11 +305,11 @@ def latest_answer(scores: Scores, question: Hashable, key: Hashable, answer: Cal
     return found
 
 
-def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> list[tuple[str, str, ClipSet]]:
+def _last(scores: Snapshot, bounds: Sequence[Bound], found: Sequence[Reason]) -> list[tuple[str, str, ClipSet]]:
     """Text, filter and clips of the reasons that look at what `found` leaves."""
     of = {bound.rule.score: bound for bound in bounds}
     pruned = pruned_clips(scores)
-    tagged = scores.tagged(COPY_OF_REMOVED) if of.keys() & DEDUPLICATING else ()
+    tagged = scores.edits.tagged(COPY_OF_REMOVED) if of.keys() & DEDUPLICATING else ()
     if not (pruned or len(tagged) or of.keys() & {COPIES, BALANCE, SPLIT}):
         return []
     within = None if not bounds or bounds[0].within is None else as_set(scores, bounds[0].within)
@@ -342,11 +343,11 @@ def _last(scores: Scores, bounds: Sequence[Bound], found: Sequence[Reason]) -> l
     return last
 
 
-def _kept_by_hand(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
+def _kept_by_hand(scores: Snapshot, bounds: Sequence[Bound]) -> ClipSet:
     return with_ids(scores, [clip_id for bound in bounds for clip_id in bound.rule.keep])
 
 
-def _competing(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
+def _competing(scores: Snapshot, bounds: Sequence[Bound]) -> ClipSet:
     """Return the clips that pass the filters. With `copies`, to drop a clip manually must not bring its copy in."""
 
     def find() -> ClipSet:
@@ -359,27 +360,27 @@ def _competing(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
     return remembered(scores, "competing", bounds, find)
 
 
-def eligible_clips(scores: Scores, bounds: Sequence[Bound]) -> ClipSet | None:
+def eligible_clips(scores: Snapshot, bounds: Sequence[Bound]) -> ClipSet | None:
     """Return the clips for which a split drops their near-duplicates in validation; None with `duplicates: all`."""
     if any(bound.rule.all_duplicates for bound in bounds):
         return None
     return _competing(scores, bounds) | _kept_by_hand(scores, bounds)
 
 
-def _leaks(scores: Scores, bounds: Sequence[Bound]) -> ClipSet:
+def _leaks(scores: Snapshot, bounds: Sequence[Bound]) -> ClipSet:
     """Return the clips that a split drops, unless another filter does."""
     if fraction := next((bound.rule.fraction for bound in bounds if bound.rule.score == SPLIT), None):
         return _split.leaking(scores, fraction, eligible_clips(scores, bounds)) - _kept_by_hand(scores, bounds)
     return ClipSet(scores.clips)
 
 
-def pruned_clips(scores: Scores) -> ClipSet:
+def pruned_clips(scores: Snapshot) -> ClipSet:
     """Return the clips whose media `prune` has deleted."""
     found: ClipSet = scores.once(PRUNED, lambda: clips_where(scores, _is_pruned, step="finding pruned clips"))
     return found
 
 
-def copy_contest(scores: Scores, bounds: Sequence[Bound], place: int) -> Contest | None:
+def copy_contest(scores: Snapshot, bounds: Sequence[Bound], place: int) -> Contest | None:
     """Say why the rule `copies` prefers a clip to its copy, or the copy to it. Return None if it does neither."""
     bound = next((each for each in bounds if each.rule.score == COPIES), None)
     if bound is None:
@@ -397,7 +398,7 @@ def _is_pruned(part: PartScores) -> np.ndarray:
     return np.asarray(pc.equal(part.stored(["media_file"])["media_file"], PRUNED).fill_null(False), bool)
 
 
-def _passing(scores: Scores, found: Sequence[Reason]) -> ClipSet:
+def _passing(scores: Snapshot, found: Sequence[Reason]) -> ClipSet:
     bits = scores.map(_passing_in, list(found), step="filtering", columns=columns_read(found))
     return ClipSet.joined(scores.part_starts, bits)
 
@@ -431,7 +432,7 @@ def _is_among(codes: list[int], values: np.ndarray) -> np.ndarray:
 
 
 def _refused(part: PartScores, name: str, rule: Rule) -> np.ndarray:
-    return np.concatenate([refused(rule, table[name]) for _, table in part.stream([name])])
+    return refused(rule, part.read([name])[name])
 
 
 def _rank(reason: Reason) -> int:
@@ -494,7 +495,7 @@ def masks(scores: PartScores, found: Sequence[Reason]) -> np.ndarray:
     return made
 
 
-def clips_with(scores: Scores, found: Sequence[Reason], any_of: Sequence[Reason]) -> ClipSet:
+def clips_with(scores: Snapshot, found: Sequence[Reason], any_of: Sequence[Reason]) -> ClipSet:
     """Return the clips that have one of the reasons `any_of`, which are some of `found`."""
     asked = (list(found), {reason.bit for reason in any_of})
     bits = scores.map(_with_any, *asked, step="filtering by verdict", columns=columns_read(found))
@@ -511,12 +512,12 @@ def holders_of_any(part: PartScores, found: Sequence[Reason], bits: set[int]) ->
     return ClipSet.any_of(part.clips, wanted)
 
 
-def overridden(scores: Scores, found: Sequence[Reason], places: Sequence[int]) -> list[list[str]]:
+def overridden(scores: Snapshot, found: Sequence[Reason], places: Sequence[int]) -> list[list[str]]:
     """Return the filters and gates that would drop each of these clips without its manual choice."""
     return why(scores, [reason for reason in found if reason.filter != BY_HAND.name], places)
 
 
-def why(scores: Scores, found: Sequence[Reason], places: Sequence[int]) -> list[list[str]]:
+def why(scores: Snapshot, found: Sequence[Reason], places: Sequence[int]) -> list[list[str]]:
     """The reasons that drop each of these clips, by their places in `scores`; an empty list for one that is kept."""
     if not len(places):
         return []
@@ -532,3 +533,8 @@ def _why(part: PartScores, rows: np.ndarray, found: Sequence[Reason]) -> pa.Tabl
             for number in np.flatnonzero(clips.has(rows)):
                 texts[number].append(reason.text)
     return pa.table({"reasons": pa.array(texts, pa.list_(pa.string()))})
+
+
+def listed_ids(scores: Snapshot, sets: Sequence[str] | None) -> pa.Array | None:
+    """The clip ids of these sets. Raises RulesError."""
+    return None if sets is None else pa.concat_arrays(read_set(scores.dataset, name, scores.edits) for name in sets)

@@ -19,11 +19,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.video_identity import draws_of
-from pipelines.catalog.scores.by_part import Scores, clips_where, stored_rows
+from pipelines.catalog.scores.by_part import clips_where
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
-from pipelines.catalog.scores.score_table import connect
+from pipelines.catalog.scores.snapshot import Snapshot, stored_rows
 from pipelines.catalog.scores.videos import clips_of_sources, counted_runs, run_draws, runs_of
+from pipelines.catalog.tables.sql import connect
 from pipelines.catalog.verdicts.copies import chains, links, without_takes
 
 TRAIN, VALIDATION = SPLITS = ("train", "validation")
@@ -60,11 +61,11 @@ def held_out(scores: PartScores, fraction: Fraction) -> np.ndarray:
     return np.repeat(run_draws(scores) < float(fraction), np.diff(runs_of(scores)[1]))
 
 
-def _validation(scores: Scores, fraction: Fraction) -> ClipSet:
+def _validation(scores: Snapshot, fraction: Fraction) -> ClipSet:
     return clips_where(scores, held_out, fraction, step="splitting")
 
 
-def fraction_for(scores: Scores, videos: int, keeps: ClipSet, eligible: ClipSet | None) -> Fraction:
+def fraction_for(scores: Snapshot, videos: int, keeps: ClipSet, eligible: ClipSet | None) -> Fraction:
     """A short fraction that leaves validation so many of the videos with a kept clip, and training at least one."""
     with counted_runs(scores, keeps, draws=True):
         draws = scores.con.execute("SELECT DISTINCT draw FROM runs WHERE chosen > 0 ORDER BY 1").fetchnumpy()["draw"]
@@ -87,7 +88,7 @@ def _shortest_between(low: float, high: float) -> Fraction:
     return found
 
 
-def leaking(scores: Scores, fraction: Fraction, eligible: ClipSet | None) -> ClipSet:
+def leaking(scores: Snapshot, fraction: Fraction, eligible: ClipSet | None) -> ClipSet:
     """Return the validation clips that have a near-duplicate among the eligible clips of training videos.
 
     `eligible` is None for `duplicates: all`.
@@ -101,7 +102,7 @@ def leaking(scores: Scores, fraction: Fraction, eligible: ClipSet | None) -> Cli
     return ClipSet.at(scores.clips, [places[is_held_out & np.isin(groups, trained)]])
 
 
-def _all_leaks(scores: Scores, fraction: Fraction) -> ClipSet:
+def _all_leaks(scores: Snapshot, fraction: Fraction) -> ClipSet:
     """Return the validation clips with a near-duplicate in a training video, and the videos that are mostly such."""
     places, _, is_held_out = _divided_groups(scores, fraction)
     leaks = ClipSet.at(scores.clips, [places[is_held_out]])
@@ -112,7 +113,7 @@ def _all_leaks(scores: Scores, fraction: Fraction) -> ClipSet:
         return leaks | ClipSet.at(scores.clips, (batch["place"].to_numpy() for batch in batches))
 
 
-def _divided_groups(scores: Scores, fraction: Fraction) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+def _divided_groups(scores: Snapshot, fraction: Fraction) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
     """Return `place`, `group` and `is_held_out` of the near-duplicates in groups that the split divides."""
     places, groups = scores.once("near-duplicates", lambda: _near_duplicates(scores))
     is_held_out = _validation(scores, fraction).has(places) if len(places) else np.zeros(0, bool)
@@ -120,7 +121,7 @@ def _divided_groups(scores: Scores, fraction: Fraction) -> tuple[np.ndarray, np.
     return places[is_divided], groups[is_divided], is_held_out[is_divided]
 
 
-def _on_both_sides(scores: Scores, fraction: Fraction) -> pa.Table:
+def _on_both_sides(scores: Snapshot, fraction: Fraction) -> pa.Table:
     """Return `_divided_groups`, with a further group for each copy that deduplication has missed."""
     places, groups, is_held_out = _divided_groups(scores, fraction)
     found = [pa.table({"place": places, "group": groups, "is_held_out": is_held_out})]
@@ -135,7 +136,7 @@ def _on_both_sides(scores: Scores, fraction: Fraction) -> pa.Table:
     return pa.concat_tables(found)
 
 
-def _missed_copies(scores: Scores, pairs: pa.Table) -> pa.Table:
+def _missed_copies(scores: Snapshot, pairs: pa.Table) -> pa.Table:
     """Return further pairs of places: in a video that is mostly a copy, a clip and the one that is cut like it."""
     paired = ClipSet.at(scores.clips, [pairs[side].to_numpy() for side in ("held", "trained")])
     sources = pa.concat_tables(stored_rows(scores, paired, ["source_id"]))["source_id"].unique().to_pylist()
@@ -146,7 +147,7 @@ def _missed_copies(scores: Scores, pairs: pa.Table) -> pa.Table:
         return con.sql(_MISSED).to_arrow_table()
 
 
-def _near_duplicates(scores: Scores) -> tuple[np.ndarray, np.ndarray]:
+def _near_duplicates(scores: Snapshot) -> tuple[np.ndarray, np.ndarray]:
     """Return their `chains`. Takes from one fixed camera have nearly the same embedding, but leak nothing."""
     matched = clips_where(scores, _has_value, "nearest_match", step="finding duplicates")
     similar = clips_where(scores, _has_value, "duplicate_of", step="finding duplicates") - matched
@@ -158,7 +159,9 @@ def _has_value(part: PartScores, column: str) -> np.ndarray:
     return np.asarray(part.stored([column])[column].is_valid(), bool)
 
 
-def counts(scores: Scores, fraction: Fraction, keeps: ClipSet, is_trimmed: bool = False) -> dict[str, dict[str, float]]:
+def counts(
+    scores: Snapshot, fraction: Fraction, keeps: ClipSet, is_trimmed: bool = False
+) -> dict[str, dict[str, float]]:
     """Clips, seconds and sources that a decision keeps on each side."""
     sums = "coalesce(sum(chosen), 0), coalesce(sum(chosen_us), 0), count(DISTINCT hash(video))"
     sql = f"SELECT {sums} FROM runs WHERE chosen > 0 AND (draw < ?) = ?"

@@ -122,8 +122,6 @@ class OpenDataset:
         """The one that pages show, opened on first use. Raises DatasetError or SchemaError."""
         return self._snapshot or self.refresh()
 
-    parts = snapshot
-
     def refresh(self) -> Snapshot:
         """Go on to the dataset as it is now. Raises DatasetError or SchemaError."""
         return despite_compaction(self._open_latest)

@@ -11,8 +11,9 @@ from nicegui import ui
 from curation.errors import NOT_APPLICABLE
 from curation.fetch.member import file_name
 from curation.url_secrets import without_secrets
-from pipelines.catalog.scores.by_part import Scores, most_first
 from pipelines.catalog.scores.part_scores import PartScores
+from pipelines.catalog.scores.score_columns import most_first
+from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.words.reasons import no_clip_words
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.navigation import dataset_link
@@ -73,7 +74,7 @@ def _about(source: dict[str, Any]) -> str:
 
 
 def _scores(dataset: OpenDataset, link: str) -> list[dict[str, Any]]:
-    scores, groups = dataset.parts, []
+    scores, groups = dataset.snapshot, []
     for score in scores.known:
         counts = most_first(scores.provenance(score).errors)
         examples = _examples(scores, f"{score.column}_error", counts)
@@ -89,7 +90,7 @@ def _scores(dataset: OpenDataset, link: str) -> list[dict[str, Any]]:
     return groups
 
 
-def _examples(scores: Scores, column: str, counts: Mapping[str, int]) -> dict[str, list[dict[str, Any]]]:
+def _examples(scores: Snapshot, column: str, counts: Mapping[str, int]) -> dict[str, list[dict[str, Any]]]:
     """Return the first clips with each of these reasons in a column of errors."""
     found: dict[str, list[dict[str, Any]]] = {reason: [] for reason in counts}
     for some in scores.map(_failed_in, column, list(counts), step="finding errors") if counts else ():

@@ -11,7 +11,7 @@ from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.record import JOB_ID
 from pipelines.service.jobs.routes import JobId, JobOut, Submitter, fault_responses, needs
 from pipelines.service.jobs.store import JobError
-from pipelines.service.training.orders import check_order
+from pipelines.service.training import orders
 from pipelines.service.training.runs import RunOrder, ask_trainer, run_policy
 from pipelines.service.training.train_page import check_lora, check_start
 from pipelines.service.uploads import photos as _photos
@@ -138,14 +138,14 @@ def run_api(jobs: Jobs) -> APIRouter:
     @router.post("/runs", status_code=201, responses=fault_responses(409, 503, 507))
     def submit_run(wanted: RunIn, response: Response, principal: Submitter) -> JobOut:
         """Submit a training run. It is checked now, and is then one of /api/jobs."""
-        job = submit_run(jobs, wanted.order(), principal.name)
+        job = orders.submit_run(jobs, wanted.order(), principal.name)
         response.headers["Location"] = f"/api/jobs/{job.record.id}"
         return JobOut.of(job)
 
     @router.post("/runs/check", responses=fault_responses(409, 503))
     def check_run(wanted: RunIn, principal: Submitter) -> RunCheck:
         """Check a training run as for submitting it, and queue nothing."""
-        run = check_order(jobs, replace(wanted.order(), estimates=True), principal.name)
+        run = orders.check_order(jobs, replace(wanted.order(), estimates=True), principal.name)
         stages = [StagePlan(**each) for each in run.stages]
         return RunCheck(name=run.name, cpus=run.cpus, gpus=run.gpus, notes=run.notes, stages=stages)
 

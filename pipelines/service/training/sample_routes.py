@@ -15,6 +15,7 @@ from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.record import JOB_ID, State
 from pipelines.service.jobs.routes import JobId, Submitter, fault_responses, needs
 from pipelines.service.jobs.store import JobError
+from pipelines.service.training import orders
 from pipelines.service.training.samples import MOST_STEPS, open_stages
 from pipelines.service.uploads.photos import without_metadata
 
@@ -81,7 +82,7 @@ def sample_api(jobs: Jobs) -> APIRouter:
     def submit_sample(wanted: SampleIn, principal: Submitter) -> SampleOut:
         """Queue a sample, of anybody's run."""
         order = wanted.stage, wanted.prompt, wanted.image, wanted.seed, wanted.steps
-        job = submit_sample(jobs, wanted.run, principal.name, *order)
+        job = orders.submit_sample(jobs, wanted.run, principal.name, *order)
         return _described(jobs, job)
 
     @router.get("", responses=fault_responses(404, 409), dependencies=[needs("read")])
