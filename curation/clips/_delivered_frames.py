@@ -14,8 +14,8 @@ from curation.errors import CannotDecode
 from curation.plural import plural
 from curation.video.color import BT601, BT709, Color, is_yuv, to_sdr
 from curation.video.decode import SKIPS, decode
-from curation.video.filter import Filter
 from curation.video.info import VideoInfo
+from curation.video.raw_frames import Filter
 from curation.video.repeats import find_repeats, frame_changes, frames_to_keep
 
 _TURNS = {0: [], 90: [("transpose", "clock")], 180: [("hflip", ""), ("vflip", "")], 270: [("transpose", "cclock")]}

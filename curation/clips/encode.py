@@ -30,7 +30,7 @@ from curation.clips.quantizer import Quantizers, coarsest_qp_of
 from curation.video.color import BT709, Color, interpreted, is_yuv, to_yuv
 from curation.video.fields import Deinterlacer
 from curation.video.info import VideoInfo
-from curation.video.planes import stored_planes
+from curation.video.raw_frames import stored_planes
 
 # H.264 parameter sets of re-encoded frames carry this id, so that both sets of a smart clip can be active in turn
 # without one replacing the other. Encoders in use count from 0. A clip that is cut again gets the next lower one.

@@ -22,7 +22,7 @@ from curation.clips.mux import encoded_track, write_mp4
 from curation.clips.render import _X264, _Audio, _opened
 from curation.clips.sound import Sound
 from curation.video.info import VideoInfo
-from curation.video.probe import open_video
+from curation.video.opening import open_video
 
 _CRF = "8"  # far below what an export loses
 _AAC_FRAME = 1024

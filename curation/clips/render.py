@@ -31,8 +31,8 @@ from curation.video.clip_frames import probed
 from curation.video.color import Color, to_rgb
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
-from curation.video.planes import stored_planes
-from curation.video.probe import open_video
+from curation.video.opening import open_video
+from curation.video.raw_frames import stored_planes
 
 # g: loaders seek into clips. With subq=1, ultrafast gives about the bytes and the PSNR of veryfast in less time.
 _X264 = {"qp": "17", "bf": "0", "g": "60", "subq": "1"}

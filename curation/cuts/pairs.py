@@ -10,7 +10,7 @@ import cv2
 import numpy as np
 from av.video.frame import VideoFrame
 
-from curation.video.planes import eight_bits, stored_planes
+from curation.video.raw_frames import eight_bits, stored_planes
 
 WIDTH, HEIGHT = 64, 36
 _LUMA = WIDTH * HEIGHT

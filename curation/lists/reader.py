@@ -23,9 +23,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.fetch.signature import VIDEO_SUFFIXES
-from curation.lists.files import LINE_BYTES, WIDEST, check_width, open_list
-from curation.lists.files import ListError as ListError
-from curation.lists.files import suffix_of as suffix_of
+from curation.lists.files import LINE_BYTES, WIDEST, ListError, check_width, open_list, suffix_of
 from curation.lists.times import is_time, span_columns
 from curation.lists.workbooks import read_sheets
 from curation.plural import plural

@@ -22,8 +22,7 @@ from curation.errors import CannotDecode
 from curation.scorers.overlays.overlays import SourceLayout, source_layout
 from curation.source._rows import _Clock
 from curation.source.position import note_position
-from curation.video.combing import CombWatch
-from curation.video.fields import cadence, fields, remember_cadence
+from curation.video.fields import CombWatch, cadence, fields, remember_cadence
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
 from curation.video.luma import SourceLuma, frames_kept

@@ -36,7 +36,7 @@ from curation.source._settings import MOTION_FPS, SourceSettings
 from curation.source._shots import _Detection, _Shots
 from curation.url_secrets import without_passwords
 from curation.version import __version__
-from curation.video.combing import with_combed
+from curation.video.fields import with_combed
 from curation.video.probe import probe
 from curation.video.remarks import remark
 from curation.weights.registry import load

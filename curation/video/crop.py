@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from av.video.frame import VideoFrame
 
-from curation.video.filter import Filter
+from curation.video.raw_frames import Filter
 
 _SMALLEST_PX = 16
 

@@ -14,7 +14,7 @@ from curation.video.color import Color, to_rgb
 from curation.video.decode import SKIPS, LoopFilter, Skip, decode
 from curation.video.fields import cadence, fields
 from curation.video.info import VideoInfo
-from curation.video.planes import eight_bits, shrunk, stored_planes
+from curation.video.raw_frames import eight_bits, shrunk, stored_planes
 from curation.video.telecine import Weaver
 
 PREVIEW_FPS = 1.0

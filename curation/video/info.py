@@ -13,9 +13,8 @@ from av.video.format import VideoFormat
 from curation.video._format import Format
 from curation.video.color import Color
 from curation.video.crop import Margins
-from curation.video.frame_rate import FrameTimes, exact_times
 from curation.video.telecine import Field
-from curation.video.timeline import is_gap, usual_step
+from curation.video.timeline import FrameTimes, exact_times, is_gap, usual_step
 
 
 class Note(NamedTuple):

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from curation.video.color import gray_levels
 from curation.video.frames import FilmFrames, _fit, _turned
 from curation.video.info import VideoInfo
-from curation.video.planes import eight_bits, stored_planes
+from curation.video.raw_frames import eight_bits, stored_planes
 
 _DETAIL_PX = 512 * 288  # the text detector finds letters of 3 % of the height; at 384x216 it misses them
 _SOURCE_FRAMES = 48

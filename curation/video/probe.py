@@ -31,11 +31,10 @@ from curation.video.bitstream.packed import unpacked
 from curation.video.bitstream.references import BFrameReferences, after_losses, may_have_fields, with_paired_fields
 from curation.video.color import Color
 from curation.video.crop import usable_crop, with_left_margin
-from curation.video.frame_rate import FrameTimes, find_rate
 from curation.video.info import Note, VideoInfo, _in_format
 from curation.video.not_flat import layout_of_tags, projection_of_tags, refuse_dolby_vision
-from curation.video.opening import open_video as open_video
-from curation.video.timeline import continued, is_gap, usual_step
+from curation.video.opening import open_video
+from curation.video.timeline import FrameTimes, continued, find_rate, is_gap, usual_step
 
 _UNTIMED_SHARE = 0.1  # of frames without a time, which are left out: more are not passed over in silence
 _KEPT_BYTES = 64 << 20  # files up to this size are kept in memory while they are worked on

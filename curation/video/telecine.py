@@ -17,8 +17,7 @@ import numpy as np
 from av.video.frame import VideoFrame
 from av.video.plane import VideoPlane
 
-from curation.video.filter import Filter
-from curation.video.planes import eight_bits, stored_planes
+from curation.video.raw_frames import Filter, eight_bits, stored_planes
 
 Field = Literal["top", "bottom"]
 FIELDS: tuple[Field, ...] = ("top", "bottom")

@@ -206,8 +206,7 @@ def fvd_command(
     """
     from model._device import default_device
     from model.data.shards import DataError
-    from model.evaluation.fvd import frechet_distance, gather
-    from model.evaluation.i3d import WEIGHTS, load_i3d
+    from model.evaluation.fvd import WEIGHTS, frechet_distance, gather, load_i3d
     from model.evaluation.videos import Video, find_videos, first_frames
 
     with _explained():

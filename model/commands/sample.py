@@ -18,7 +18,8 @@ from torch import Tensor
 
 from curation.fetch.location import on_disk
 from curation.fetch.path_option import LocalPath
-from curation.lists.reader import ListError, NoColumn
+from curation.lists.files import ListError
+from curation.lists.reader import NoColumn
 from curation.lists.reader import read_list as read_rows
 from curation.plural import agreeing, plural
 from model.commands import sample_options as option

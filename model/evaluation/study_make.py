@@ -18,7 +18,8 @@ import numpy as np
 import torch
 from PIL import Image
 
-from curation.lists.reader import ListError, read_list
+from curation.lists.files import ListError
+from curation.lists.reader import read_list
 from curation.plural import agreeing
 from model.errors import EvaluationError
 from model.evaluation.study import SITTING, Study, Task

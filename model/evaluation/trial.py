@@ -43,8 +43,7 @@ from model.data.selection import select
 from model.data.shards import SampleError
 from model.data.table import SampleTable
 from model.errors import EvaluationError
-from model.evaluation.fvd import frechet_distance, gather
-from model.evaluation.i3d import load_i3d
+from model.evaluation.fvd import frechet_distance, gather, load_i3d
 from model.evaluation.likeness import psnr
 from model.evaluation.videos import find_videos, first_frames
 from model.families.svd.family import sample_like

@@ -31,7 +31,7 @@ from pipelines.catalog.transaction import transaction
 from pipelines.choices import clip_changes
 from pipelines.choices.footage.cuts import footage_between, journal_value, nearest_edge, split_ids
 from pipelines.choices.footage.layouts import clips_of_videos
-from pipelines.choices.footage.whole_video import Note
+from pipelines.choices.footage.record import Note
 from pipelines.choices.writes import judge_corrected
 
 _END_SLACK_S = 0.05  # a duration that was read with one decimal may lie this far beyond the end

@@ -15,7 +15,8 @@ from curation.fetch.path_option import LocalPath
 from curation.plural import plural
 from curation.rules.choices import choices_of, with_changes
 from curation.rules.rules import Rules, parse_rules
-from pipelines.ablation import page, raters
+from pipelines.ablation import page
+from pipelines.ablation import study as raters
 from pipelines.ablation.page import FEW_FILMS
 from pipelines.ablation.study import Asked, Outcome, Study, StudyError, prepare, run
 from pipelines.ablation.trials import Progress, Start, TrialError, is_done, start_here, start_on_ray

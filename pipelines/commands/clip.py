@@ -23,7 +23,7 @@ from curation.fetch.path_option import LocalPath
 from curation.lists.numbers import seconds
 from curation.plural import plural
 from curation.source import MOTION_FPS, damage_in
-from curation.video.combing import CombWatch
+from curation.video.fields import CombWatch
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
 from curation.video.not_flat import refuse_projection, refuse_stereo

@@ -53,8 +53,8 @@ from pipelines.catalog.words.formatting import (
 )
 from pipelines.catalog.words.formatting import size as file_size
 from pipelines.catalog.words.reasons import reason_words
-from pipelines.commands import _sampling, _versions, trainer_folder
-from pipelines.commands._export_help import ExportCommand, only_for_shards
+from pipelines.commands import _export_options, _sampling, trainer_folder
+from pipelines.commands._export_options import ExportCommand, only_for_shards
 from pipelines.commands._on_cluster import in_parts, on_address
 from pipelines.commands.film_bar import FilmBar
 from pipelines.export.shards.layout import LAYOUTS
@@ -322,12 +322,12 @@ def export_command(
         raise click.BadParameter(str(error), param_hint="--shard-size") from None
     where = Dataset(dataset)
     if check or update:
-        _versions.check_or_update(where, name, address, writes=update)
+        _export_options.check_or_update(where, name, address, writes=update)
         if saved_name(where, name):
             _warn_if_outdated(where, name)
         return
     if versions or keep is not None or release is not None:
-        _versions.run(where, name, keep, release, verify)
+        _export_options.run(where, name, keep, release, verify)
         return
     context = click.get_current_context()
     to_trainer = trainer_folder.is_wanted(context, only_for_shards(context.command))

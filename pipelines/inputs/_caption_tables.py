@@ -16,8 +16,8 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 
 from curation.fetch.location import local_path
+from curation.lists.files import ListError, suffix_of
 from curation.lists.layout import Choices, Layout, ListedClip, Video, header_names
-from curation.lists.reader import ListError, suffix_of
 from curation.lists.records import Records, read_records, split_line
 from curation.plural import plural
 from pipelines.inputs._rows import Rows

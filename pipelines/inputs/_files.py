@@ -20,8 +20,8 @@ from curation.fetch.location import escaped, file_system, is_web, local_path, lo
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.signature import HEAD_BYTES, is_animated_webp
 from curation.fetch.store_urls import is_below, spellings
+from curation.lists.files import suffix_of
 from curation.lists.layout import Video, header_names
-from curation.lists.reader import suffix_of
 from curation.lists.records import read_records
 from curation.plural import plural
 from pipelines.inputs import _segmented

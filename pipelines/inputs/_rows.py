@@ -15,8 +15,8 @@ from curation.errors import CannotDecode
 from curation.fetch.archives import Archive
 from curation.fetch.member import Member
 from curation.fetch.signature import VIDEO_SUFFIXES
+from curation.lists.files import ListError
 from curation.lists.layout import Layout, ListedClip, Video
-from curation.lists.reader import ListError
 from curation.lists.records import MAY_BE_MORE, Line, Records, file_columns, read_records, split_line
 from curation.plural import plural
 from pipelines.inputs.found import Found, Reading, version_of

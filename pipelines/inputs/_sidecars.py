@@ -8,8 +8,7 @@ from typing import Any
 from curation.fetch import web_page as _web_page
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, local_path, without_query
-from curation.lists.caption_cells import caption_in
-from curation.lists.layout import flattened, plain_name
+from curation.lists.layout import caption_in, flattened, plain_name
 from curation.lists.text import encoding_of, is_unicode
 from pipelines.inputs.found import Reading
 

@@ -43,8 +43,9 @@ from curation.fetch.location import (
 from curation.fetch.member import Member, archive_kind, member_of
 from curation.fetch.store_urls import spellings
 from curation.fetch.web_page import is_known_page
+from curation.lists.files import ListError, suffix_of
 from curation.lists.layout import header_names, way_out
-from curation.lists.reader import ListError, NoColumn, suffix_of
+from curation.lists.reader import NoColumn
 from curation.lists.records import Records, read_records
 from curation.url_secrets import PublicError
 from pipelines.inputs._archived import listings, member_ids

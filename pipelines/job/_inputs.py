@@ -22,11 +22,10 @@ from pipelines.catalog.migrations.inputs import UNCOMPARED
 from pipelines.errors import Refused
 from pipelines.export.kept import named_columns
 from pipelines.export.shards.keys import nameable
-from pipelines.inputs.changed_files import changed_files
 from pipelines.inputs.columns import widest
 from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.found import Reading
-from pipelines.inputs.moved_files import moved_files
+from pipelines.inputs.known_files import changed_files, moved_files
 from pipelines.inputs.partition import hashes_secrets
 from pipelines.inputs.removed import hide_removed_passwords
 from pipelines.inputs.sources import absolute, find_described, find_duplicates, is_there

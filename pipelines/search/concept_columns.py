@@ -37,9 +37,9 @@ from pipelines.catalog.tables.tasks import over_parts, show_step, wide_tasks
 from pipelines.errors import Refused
 from pipelines.search import examples
 from pipelines.search.embedding_file import EmbeddingFile, count_models, usual_model
-from pipelines.search.pieces import InFile
 from pipelines.search.quantizer import Rounded
 from pipelines.search.towers import Towers
+from pipelines.search.vectors import InFile
 from pipelines.spec import Spec
 
 _INPUTS = ("clip_id", "gate", "embedding", "embedding_model", CORRECTION)

@@ -28,8 +28,7 @@ from pipelines.service.jobs.routes import Fault, api
 from pipelines.service.jobs.store import JobError
 from pipelines.service.pages import pages, run_controls
 from pipelines.service.training.run_progress import for_a_browser
-from pipelines.service.training.run_routes import run_api
-from pipelines.service.training.sample_routes import sample_api
+from pipelines.service.training.run_routes import run_api, sample_api
 from pipelines.service.training.train_page import TRAIN_LINK
 from pipelines.service.uploads.routes import upload_api
 from pipelines.spec import Spec

@@ -12,8 +12,8 @@ from curation.dataset.trigger_word import with_trigger
 from curation.fetch.entry import Span, seconds_at
 from curation.fetch.location import local_uri, on_disk
 from curation.fetch.member import member_of
+from curation.lists.files import ListError, suffix_of
 from curation.lists.layout import Choices, Layout, Video, column_of, header_names
-from curation.lists.reader import ListError, suffix_of
 from curation.lists.records import Records, read_records
 from curation.lists.text import without_controls
 from curation.scorers.captions.kinds import CAPTIONS, EDITED, clip_caption

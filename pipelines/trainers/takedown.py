@@ -20,8 +20,7 @@ from pipelines.trainers._destination import Destination
 from pipelines.trainers._folder_edits import mark
 from pipelines.trainers._owners import Owner, clip_id_of, written_clip
 from pipelines.trainers.formats.all import TRAINERS
-from pipelines.trainers.write import RECORD as RECORD
-from pipelines.trainers.write import Record, _save
+from pipelines.trainers.write import RECORD, Record, _save
 
 _TABLES = (_input_columns.NAME, "left-out.csv")
 _LISTS = (".csv", ".json", ".jsonl", ".txt", ".before")

@@ -18,8 +18,14 @@ import torch.distributed as dist
 from curation.environment import in_environment
 from model._device import default_device
 from model.training._groups import Ranks, forget_groups
-from model.training.launch.gloo import LOOPBACK, allow_many_sockets, listen_for_ranks, on_loopback, store_on_loopback
-from model.training.launch.ports import check_ports
+from model.training.launch.network import (
+    LOOPBACK,
+    allow_many_sockets,
+    check_ports,
+    listen_for_ranks,
+    on_loopback,
+    store_on_loopback,
+)
 from model.training.launch.torchrun import fresh_prefix, is_under_torchrun
 
 _TIMEOUT = timedelta(minutes=30)

@@ -11,8 +11,17 @@ from ray.train.torch import TorchConfig
 from ray.util import get_node_ip_address
 
 from model.training.launch.failures import Interrupted, is_expected, is_permanent
-from model.training.launch.gloo import LOOPBACK, allow_many_sockets, listen_at, on_loopback, store_on_loopback
-from model.training.launch.ports import Blocked, Endpoint, PortProbe, raise_if_blocked
+from model.training.launch.network import (
+    LOOPBACK,
+    Blocked,
+    Endpoint,
+    PortProbe,
+    allow_many_sockets,
+    listen_at,
+    on_loopback,
+    raise_if_blocked,
+    store_on_loopback,
+)
 from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.output_lock import RUN_ID
 from model.training.ray_launch._ray_mailbox import Link, Stopped

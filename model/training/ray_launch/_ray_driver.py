@@ -36,7 +36,7 @@ from model.training._output import output_folder
 from model.training.launch import failures
 from model.training.launch.failures import Interrupted
 from model.training.launch.history import FAULTS_OF_A_BAD_HOST, Fault, History, Position
-from model.training.launch.ports import HostUnreachable
+from model.training.launch.network import HostUnreachable
 from model.training.launch.ranks import backend_for
 from model.training.launch.signals import StopRequest
 from model.training.output_lock import RUN_ID

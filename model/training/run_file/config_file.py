@@ -24,8 +24,7 @@ from curation.dataset.shard_summary import CAPTION_COLUMNS
 from curation.lists.as_written import fault, fitted, shown
 from curation.plural import plural
 from model.data.subset import DECISION_FILE
-from model.training.run_file._fine_tuning_keys import unusable_key
-from model.training.run_file._sizes import impossible_size
+from model.training.run_file._unusable_keys import impossible_size, unusable_key
 from model.training.run_file.config import (
     AUTO,
     FAMILIES,

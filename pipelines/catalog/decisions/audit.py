@@ -20,8 +20,7 @@ from curation.dataset.video_identity import VIDEO_COLUMNS, video_id
 from curation.rules.repairs import limit_of, masks_overlays
 from curation.stored_records import parse_record
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.decisions._parts import DecisionPart
-from pipelines.catalog.decisions.files import decision_parts, read_decision, saved_name
+from pipelines.catalog.decisions.files import DecisionPart, decision_parts, read_decision, saved_name
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
 from pipelines.catalog.rows.journal import AUDIT, CORRECTING, Change, Edits
 from pipelines.catalog.tables.tasks import over_parts

@@ -14,8 +14,7 @@ import pyarrow as pa
 
 from curation.dataset.schema import BY_HAND
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions._parts import DecisionPart
-from pipelines.catalog.decisions.files import parts_in_sql, record_and_parts
+from pipelines.catalog.decisions.files import DecisionPart, parts_in_sql, record_and_parts
 from pipelines.catalog.scores.score_columns import most_first
 from pipelines.catalog.tables.sql import connect, text
 from pipelines.catalog.tables.tasks import over_parts

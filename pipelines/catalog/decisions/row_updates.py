@@ -16,8 +16,17 @@ from curation.dataset.large_columns import id_numbers
 from curation.dataset.schema import BY_HAND
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions._parts import FOLDER, MANIFEST, DecisionPart, Entry, fraction_of, part_rows, write_rows
-from pipelines.catalog.decisions.files import decision_parts, store
+from pipelines.catalog.decisions.files import (
+    FOLDER,
+    MANIFEST,
+    DecisionPart,
+    Entry,
+    decision_parts,
+    fraction_of,
+    part_rows,
+    store,
+    write_rows,
+)
 from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.scores.snapshot import Snapshot

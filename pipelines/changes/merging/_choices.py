@@ -29,7 +29,7 @@ from pipelines.changes.merging._members import Member, reading
 from pipelines.changes.merging._sources import MergedSources
 from pipelines.changes.merging.migrations import migrate_choices
 from pipelines.choices.by_clip import Fields, videos_with_choices, with_prefix
-from pipelines.choices.clip_changes import changing, hold
+from pipelines.choices.clip_changes import Following, changing, hold
 from pipelines.choices.footage.cuts import Layout
 from pipelines.choices.footage.former_clips import remember_clips
 from pipelines.choices.footage.layouts import joined_columns
@@ -37,7 +37,6 @@ from pipelines.choices.footage.record import read_records
 from pipelines.choices.footage.rule import COLUMN, DECISION, DROP, SET, Conflict, PlacedClip, VideoChoices
 from pipelines.choices.footage.spans import without
 from pipelines.choices.joined_columns import columns_joined_here, store_corrected_columns
-from pipelines.choices.pending_changes import Following
 from pipelines.choices.writes import write
 from pipelines.job.saved_rules import filters_in
 from pipelines.spec import Spec

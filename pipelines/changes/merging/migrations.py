@@ -11,9 +11,9 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.journal import FOOTAGE
 from pipelines.catalog.rows.sets import stored_sets
 from pipelines.changes.merging._carried import Carried, digest
+from pipelines.choices.clip_changes import Following
 from pipelines.choices.footage.cuts import Layout, take_in_cuts
 from pipelines.choices.footage.rule import COLUMN, DECISION, SET, PlacedClip, VideoChoices
-from pipelines.choices.pending_changes import Following
 
 _UNKNOWN = "?"  # a value that neither side has any more
 

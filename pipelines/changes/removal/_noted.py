@@ -13,7 +13,7 @@ from curation.dataset.versions import Versions
 from curation.runs.files import DATASETS
 from curation.storage.storage import Storage
 from curation.stored_records import NewerFormat, parse_record
-from pipelines.trainers.takedown import RECORD
+from pipelines.trainers.write import RECORD
 
 UNREACHABLE = (OSError, ImportError, ValueError)
 _PAGE_START = b"<!doctype html>"

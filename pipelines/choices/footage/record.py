@@ -5,7 +5,7 @@ Whoever writes the file is in a `transaction`.
 """
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Self
 
@@ -16,8 +16,8 @@ from curation.dataset.column_reader import SchemaError, check_version
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.transaction import transaction
-from pipelines.choices.footage.rule import Choice, VideoChoices
-from pipelines.choices.footage.spans import Span
+from pipelines.choices.footage.rule import Choice, VideoChoices, cut_out
+from pipelines.choices.footage.spans import Span, without
 
 _FILE = "edits/footage.parquet"
 _ROWS = pa.schema(
@@ -156,3 +156,52 @@ def _from_data(data: Mapping[str, Any]) -> VideoChoices:
         return {name: [parsed_choice(*each) for each in choices] for name, choices in data[key].items()}
 
     return VideoChoices(by_name("choices"), by_name("cuts"), list(map(_from_data, data["parts"])))
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A choice about a whole video is one on all frames that it could have. So the rule gives it to later clips too.
+#
+# The journal holds values by clip, which cannot take such a choice back. So each leaves a `Note` there.
+
+_ALL_FRAMES = Span(-(2**62), 2**62)
+
+ByField = dict[str, list[Choice]]
+
+
+class Note(NamedTuple):
+    """A video's own choices of some fields, before and after a change."""
+
+    video: str
+    before: ByField
+    after: ByField
+
+    @classmethod
+    def parsed(cls, text: str) -> Self:
+        video, *states = json.loads(text)
+        return cls(video, *({name: [parsed_choice(*c) for c in each[name]] for name in each} for each in states))
+
+    def undone(self, chosen: VideoChoices) -> ByField:
+        """Return the choices without this change. Frames whose value was changed again since keep theirs."""
+        restored = {}
+        for name, before in self.before.items():
+            now = chosen.choices.get(name, [])
+            changed = _differing(now, self.after[name])
+            restored[name] = cut_out(before, changed) + cut_out(now, without([_ALL_FRAMES], changed))
+        return restored
+
+
+def on_all_frames(values: Mapping[str, str | None], chosen: VideoChoices) -> ByField:
+    """Return the choices that give every clip of a video these values, by field."""
+    inherited = VideoChoices(parts=chosen.parts)
+    return {
+        name: [Choice(_ALL_FRAMES, value, _ALL_FRAMES, "")] if value is not None or inherited.chosen(name) else []
+        for name, value in values.items()
+    }
+
+
+def _differing(first: Sequence[Choice], second: Sequence[Choice]) -> list[Span]:
+    spans = []
+    for value in {each.value for each in (*first, *second)} - {None}:
+        ours, theirs = ([each.span for each in choices if each.value == value] for choices in (first, second))
+        spans += without(ours, theirs) + without(theirs, ours)
+    return spans

@@ -25,6 +25,7 @@ from pipelines.catalog.verdicts.estimates import sample_of
 from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.reasons import filter_words
+from pipelines.dashboard.common import examples as overview
 from pipelines.dashboard.common.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.common.examples import Examples, edges_html
 from pipelines.dashboard.common.navigation import dataset_link
@@ -34,7 +35,6 @@ from pipelines.dashboard.common.page_work import Abandoned, query
 from pipelines.dashboard.common.save_dialog import ApplyDialog, SaveDialog, save_decision
 from pipelines.dashboard.common.task import Cancelled, Export, exported_words
 from pipelines.dashboard.common.view import View, read_view, view_of
-from pipelines.dashboard.decide import overview
 from pipelines.dashboard.decide.score_card import FilterCards, Fold, ScoreCard, Switches
 from pipelines.report import figures
 

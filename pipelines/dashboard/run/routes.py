@@ -26,10 +26,11 @@ from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import head
 from pipelines.dashboard.common.registry import Registry, Runs, real_place
 from pipelines.dashboard.common.static_files import static_link
-from pipelines.dashboard.run import _differences, _saved
-from pipelines.dashboard.run._charts import Charts, latest, series
-from pipelines.dashboard.run._status import read_status
+from pipelines.dashboard.run import differences as _differences
+from pipelines.dashboard.run import saved as _saved
+from pipelines.dashboard.run.charts import Charts, latest, series
 from pipelines.dashboard.run.folder import RunError, RunFolder, Stage
+from pipelines.dashboard.run.status import read_status
 from pipelines.report import figures
 
 _TILES = 24  # clips of a step at a time, and its validation videos

@@ -23,12 +23,11 @@ from curation.cluster import view
 from curation.storage.attempts import Run
 from pipelines.job.cluster.membership import Grant
 from pipelines.job.execution._actors import Actor, ActorPool, Cost, able_actors, best_of, has_room, now
-from pipelines.job.execution._launcher import Launcher
+from pipelines.job.execution._launcher import Launcher, Startup
 from pipelines.job.execution._meter import Meter
 from pipelines.job.execution._opinions import Opinions
 from pipelines.job.execution._queue import Block, Queue, places_for
 from pipelines.job.execution._reconciler import IDLE_S, Reconciler
-from pipelines.job.execution._startup import Startup
 from pipelines.job.execution.executor import Event, Outcome, Stage
 from pipelines.job.execution.health import Failure, Health, doubt_about
 from pipelines.job.resources.demands import demand_of

@@ -5,8 +5,9 @@ from contextlib import suppress
 
 from pydantic import BaseModel, Field
 
-from pipelines.dashboard.run import kept_steps, read_status
 from pipelines.dashboard.run.folder import RunFolder, in_page_words
+from pipelines.dashboard.run.saved import kept_steps
+from pipelines.dashboard.run.status import read_status
 
 
 class Training(BaseModel):

@@ -20,8 +20,8 @@ from curation.fetch.input_policy import InputPolicy
 from curation.plural import plural
 from curation.runs.files import STEPS, protect_step
 from curation.storage.storage import Storage
-from pipelines.dashboard.run import kept_steps
 from pipelines.dashboard.run.folder import RunFolder, in_page_words
+from pipelines.dashboard.run.saved import kept_steps
 from pipelines.job.cluster.ray_jobs import RayJobs
 from pipelines.job.resources.nodes import largest, total
 from pipelines.service.jobs.admission import job_name, live_nodes

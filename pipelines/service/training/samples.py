@@ -14,8 +14,9 @@ from curation.dataset.trigger_word import model_text
 from curation.images import ExtremeImage, open_image
 from curation.runs.files import PROGRESS, SampleOrder
 from curation.storage.storage import Storage
-from pipelines.dashboard.run import kept_steps, read_status
 from pipelines.dashboard.run.folder import RunFolder
+from pipelines.dashboard.run.saved import kept_steps
+from pipelines.dashboard.run.status import read_status
 from pipelines.service.jobs.record import Record
 from pipelines.service.jobs.store import JobError
 

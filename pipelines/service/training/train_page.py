@@ -11,8 +11,11 @@ from curation.fetch.input_policy import Forbidden, InputPolicy
 from curation.runs.model_record import loras_in, read_record
 from curation.url_secrets import public
 from pipelines.dashboard.common.navigation import links
-from pipelines.dashboard.run import differing_settings, kept_steps, latest_losses, read_status
+from pipelines.dashboard.run.charts import latest_losses
+from pipelines.dashboard.run.differences import differing_settings
 from pipelines.dashboard.run.folder import RunFolder
+from pipelines.dashboard.run.saved import kept_steps
+from pipelines.dashboard.run.status import read_status
 from pipelines.service.jobs.job_list import Job
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.store import JobError

@@ -15,8 +15,8 @@ import numpy as np
 import pyarrow.parquet as pq
 
 from curation.video.decode import decode
-from curation.video.planes import stored_planes
 from curation.video.probe import probe
+from curation.video.raw_frames import stored_planes
 
 _EVERY = 7  # frames: it meets every place in a group of B-frames
 _REACH = 4  # frames by which dropping repeats may move one

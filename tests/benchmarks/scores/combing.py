@@ -15,9 +15,8 @@ from pathlib import Path
 import cv2
 
 from curation.errors import CannotDecode
-from curation.video.combing import CombWatch
 from curation.video.decode import decode
-from curation.video.fields import fields
+from curation.video.fields import CombWatch, fields
 from curation.video.info import VideoInfo
 from curation.video.probe import probe
 from tests.benchmarks.harness import new_parser, timed

@@ -15,8 +15,8 @@ import pytest
 from curation.clips.clip import Stretch
 from curation.clips.cut import cut_clips
 from curation.clips.render import render, stream_of
-from curation.video.planes import stored_planes
 from curation.video.probe import probe
+from curation.video.raw_frames import stored_planes
 from tests.curation.clips.clip_proof import span
 from tests.curation.clips.deliveries import delivery_of
 from tests.curation.clips.test_clips_readers import _SHOW, _served

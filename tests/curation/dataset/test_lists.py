@@ -9,7 +9,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from curation.lists.reader import ListError, NoColumn, read_list, suffix_of
+from curation.lists.files import ListError, suffix_of
+from curation.lists.reader import NoColumn, read_list
 from tests.curation.dataset.saved_lists import CSV, workbook
 
 pytestmark = pytest.mark.quick

@@ -9,7 +9,8 @@ import pyarrow.parquet as pq
 import pytest
 from hypothesis import given
 
-from curation.lists.reader import ListError, read_list
+from curation.lists.files import ListError
+from curation.lists.reader import read_list
 from tests.curation.dataset.saved_lists import CSV, workbook
 from tests.damage import DAMAGE, ENDS, Damage, bounded, damaged
 

@@ -7,8 +7,8 @@ import av
 import numpy as np
 import pytest
 
-from curation.video.frame_rate import FrameTimes, exact_times, find_rate
 from curation.video.probe import probe
+from curation.video.timeline import FrameTimes, exact_times, find_rate
 from tests.curation.footage.footage_videos import curated
 from tests.media import Shot, make_film
 

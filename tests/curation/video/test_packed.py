@@ -11,7 +11,8 @@ from curation.clips.clip import MODES, EncodedClip, Mode
 from curation.clips.cut import cut_clips
 from curation.video.decode import decode
 from curation.video.info import VideoInfo
-from curation.video.probe import open_video, packets_of, probe
+from curation.video.opening import open_video
+from curation.video.probe import packets_of, probe
 from tests.curation.clips.clip_proof import psnr, shown, span
 from tests.media import Shot, make_film
 

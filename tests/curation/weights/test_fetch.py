@@ -22,7 +22,7 @@ from curation.weights.compat import module_alone
 from curation.weights.fetch import fetch_missing
 from curation.weights.registry import Choice, choose
 from curation.weights.remote import UrlWeights
-from model.evaluation import i3d
+from model.evaluation import fvd
 from pipelines.spec import parse_spec
 from pipelines.spec.former_models import with_former_models
 
@@ -93,11 +93,11 @@ def write_checkpoint(path: Path, arrays: dict[str, np.ndarray]) -> None:
 
 
 def test_i3d_is_deepminds_file_byte_for_byte(cache: Path) -> None:
-    expected = i3d.load_i3d().state_dict()
-    with open(i3d.WEIGHTS.path(), "rb") as file:
-        write_checkpoint(cache / "i3d.data", dict(i3d._leaves(i3d._ArraysOnly(file).load())))
+    expected = fvd.load_i3d().state_dict()
+    with open(fvd.WEIGHTS.path(), "rb") as file:
+        write_checkpoint(cache / "i3d.data", dict(fvd._leaves(fvd._ArraysOnly(file).load())))
     assert _published.I3D.path() == cache / "i3d.data"  # compares the checksum
-    torch.testing.assert_close(i3d.load_i3d().state_dict(), expected, rtol=0, atol=0)
+    torch.testing.assert_close(fvd.load_i3d().state_dict(), expected, rtol=0, atol=0)
 
 
 def test_transnetv2_loads_from_the_authors_layout(cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -21,9 +21,8 @@ from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
 from model.commands.evaluate import evaluate
 from model.errors import EvaluationError
-from model.evaluation import i3d as i3d_module
-from model.evaluation.fvd import Moments, frechet_distance, to_input
-from model.evaluation.i3d import I3D, load_i3d
+from model.evaluation import fvd as i3d_module
+from model.evaluation.fvd import I3D, Moments, frechet_distance, load_i3d, to_input
 from model.evaluation.likeness import load_clip, load_lpips, psnr
 from model.evaluation.videos import find_videos, first_frames
 from model.tasks.random_model import tiny_random_model

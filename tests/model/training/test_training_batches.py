@@ -12,10 +12,10 @@ from model.training.launch.lockstep import BatchClip
 from model.training.reports import stage_log
 from model.training.reports.stage_log import BatchLog
 from model.training.run import run
-from pipelines.dashboard.run._charts import Charts, series
-from pipelines.dashboard.run._status import read_status
+from pipelines.dashboard.run.charts import Charts, series
 from pipelines.dashboard.run.folder import RunFolder, is_run
 from pipelines.dashboard.run.routes import read_step
+from pipelines.dashboard.run.status import read_status
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_shards import clip, write_shard
 

@@ -12,8 +12,14 @@ from torch._inductor.runtime.cache_dir_utils import default_cache_dir
 
 from model.training.launch import ranks as _rdma
 from model.training.launch.failures import describe, is_permanent
-from model.training.launch.gloo import listening_address
-from model.training.launch.ports import Endpoint, HostUnreachable, PortProbe, check_ports, raise_if_blocked
+from model.training.launch.network import (
+    Endpoint,
+    HostUnreachable,
+    PortProbe,
+    check_ports,
+    listening_address,
+    raise_if_blocked,
+)
 from model.training.launch.ranks import _TIMEOUT, backend_for, process_group
 from model.training.ray_launch._ray_driver import forwarded_variables
 

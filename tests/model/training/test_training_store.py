@@ -23,9 +23,9 @@ from model.training.output_lock import own_output
 from model.training.run import run
 from model.training.run_file.config_file import ConfigError
 from model.training.tools.trained_models import export_checkpoint
-from pipelines.dashboard.run._charts import Charts, series
-from pipelines.dashboard.run._status import read_status
+from pipelines.dashboard.run.charts import Charts, series
 from pipelines.dashboard.run.folder import RunFolder, Stage
+from pipelines.dashboard.run.status import read_status
 from tests.model.training.training_configs import FEW, small_run
 from tests.model.training.training_runs import write_config
 from tests.object_store import counting

@@ -11,7 +11,7 @@ import numpy as np
 from av.video.frame import VideoFrame
 
 from curation.cuts.pairs import HEIGHT, WIDTH
-from curation.video.planes import eight_bits, stored_planes
+from curation.video.raw_frames import eight_bits, stored_planes
 
 Planes = tuple[np.ndarray, np.ndarray, np.ndarray]
 _SIZES = ((HEIGHT, WIDTH), (HEIGHT // 2, WIDTH // 2), (HEIGHT // 2, WIDTH // 2))

@@ -78,7 +78,7 @@ def here() -> Any:
         patch.setattr("pipelines.commands.ablate.start_here", in_this_process)
         patch.setattr("model.evaluation.trial._SIDE_PX", 32)  # as the clips are
         patch.setattr("pipelines.ablation.trials._LOOK_EVERY_S", 0.0)
-        patch.setattr("pipelines.ablation.raters._run", lambda *asked: CliRunner().invoke(
+        patch.setattr("pipelines.ablation.study._run", lambda *asked: CliRunner().invoke(
             main, ["evaluate", "study", *asked], catch_exceptions=False
         ).output)  # fmt: skip
         yield

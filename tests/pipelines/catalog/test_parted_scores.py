@@ -22,7 +22,7 @@ from curation.dataset.schema import SOURCES
 from curation.rules.rules import RulesError, parse_rules
 from pipelines.api.clips import clips_of
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions import _parts
+from pipelines.catalog.decisions import files as _parts
 from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.decisions.files import bounds_of, decision_parts, open_decision, read_decision, read_rows
 from pipelines.catalog.queries.cache import open_catalog

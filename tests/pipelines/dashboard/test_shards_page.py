@@ -23,8 +23,7 @@ from pipelines.catalog.verdicts.stale import stale_words
 from pipelines.dashboard.common import task
 from pipelines.dashboard.common.files import routes
 from pipelines.dashboard.common.registry import Registry, Runs
-from pipelines.dashboard.shards._exports import export_rows
-from pipelines.dashboard.shards.routes import shards_routes
+from pipelines.dashboard.shards.routes import export_rows, shards_routes
 from pipelines.export.shards.keys import Keys, record_keys
 from pipelines.export.shards.write import export
 from tests.pipelines.dashboard.pages import serving_app

@@ -23,8 +23,8 @@ from curation.rules.rules import RulesError, parse_rules
 from curation.scoring.column import SCORED_ON
 from curation.video.decode import decode
 from curation.video.frames import FilmFrames
-from curation.video.planes import stored_planes
 from curation.video.probe import probe
+from curation.video.raw_frames import stored_planes
 from pipelines.api.clips import open_clips
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision

@@ -21,7 +21,8 @@ from curation.data_files import read_yaml
 from curation.errors import CannotDecode
 from curation.fetch.frame_folder import write_video
 from curation.fetch.member import Member
-from curation.lists.reader import ListError, read_list
+from curation.lists.files import ListError
+from curation.lists.reader import read_list
 from pipelines.catalog.dataset import DatasetError
 from pipelines.commands.main import main
 from pipelines.inputs.sources import InputError

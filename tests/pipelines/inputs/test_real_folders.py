@@ -130,7 +130,7 @@ def test_a_folder_that_was_restored_from_a_backup_is_read_once_and_not_curated_a
     run(filled(tmp_path / "in", files), tmp_path / "out")
     shutil.rmtree(tmp_path / "in")
     assert run(filled(tmp_path / "in", files), tmp_path / "out") == ([(30,)], [])
-    monkeypatch.setattr("pipelines.inputs.changed_files.fetched", None)
+    monkeypatch.setattr("pipelines.inputs.known_files.fetched", None)
     assert run(tmp_path / "in", tmp_path / "out") == ([(30,)], [])
 
 

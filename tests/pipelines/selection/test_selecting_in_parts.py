@@ -139,7 +139,7 @@ def test_a_moved_threshold_reads_only_its_own_score_also_in_another_process(clip
 def test_dropping_the_first_clip_manually_writes_one_file_of_the_decision(clips):
     clips.decide(FIXED)
     before = set(decision_parts(clips.dataset, "default"))
-    with patch("pipelines.catalog.decisions._parts.pq.write_table", side_effect=pq.write_table) as write:
+    with patch("pipelines.catalog.decisions.files.pq.write_table", side_effect=pq.write_table) as write:
         clips.decision()[:1].drop()
     assert write.call_count == len(set(decision_parts(clips.dataset, "default")) - before) == 1
 

@@ -14,7 +14,7 @@ from model.training.family import starting_point
 from model.training.run import memory_of
 from model.training.run_file.config_file import parse_config
 from pipelines.commands.main import main
-from pipelines.dashboard.run import differing_settings
+from pipelines.dashboard.run.differences import differing_settings
 from pipelines.service.training.train_page import starting_loras, starting_models
 from tests.model.families.tiny_wan import write_wan
 from tests.pipelines.dashboard.written_runs import add_steps

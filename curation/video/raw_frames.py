@@ -1,8 +1,15 @@
-"""The planes of a decoded frame as arrays: luma and the two of chroma."""
+"""A decoded frame's planes, and FFmpeg's filters for it."""
 
+from fractions import Fraction
+
+import av
 import cv2
 import numpy as np
+from av.filter import Graph
 from av.video.frame import VideoFrame
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The planes of a decoded frame as arrays: luma and the two of chroma.
 
 _PLANAR = {f"yuv{j}{layout}p": 0 for j in ("", "j") for layout in (420, 422, 444)}
 _PLANAR |= {f"yuv{layout}p{bits}le": bits - 8 for layout in (420, 422, 444) for bits in (10, 12)}
@@ -33,3 +40,34 @@ def _plane(plane: object, wide: bool) -> np.ndarray:
     pixels = np.frombuffer(plane, np.uint16 if wide else np.uint8)  # type: ignore[call-overload]
     array: np.ndarray = pixels.reshape(plane.height, -1)[:, : plane.width]  # type: ignore[attr-defined]
     return array
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# FFmpeg's filters, for frames.
+
+
+class Filter:
+    """One of ffmpeg's filters, for frames that are like the first."""
+
+    def __init__(self, like: VideoFrame, name: str, options: str = "", size: tuple[int, int] | None = None) -> None:
+        """`size`: the frames' width and height, if they are not those of `like`."""
+        self._graph = Graph()
+        width, height = size or (like.width, like.height)
+        source = self._graph.add_buffer(
+            width=width, height=height, format=like.format, time_base=like.time_base or Fraction(1)
+        )
+        chosen = self._graph.add(name, options)
+        source.link_to(chosen)
+        chosen.link_to(self._graph.add("buffersink"))
+        self._graph.configure()
+
+    def push(self, frame: VideoFrame | None) -> list[VideoFrame]:
+        """What comes out when a frame goes in; None is the end."""
+        self._graph.push(frame)
+        out: list[VideoFrame] = []
+        try:
+            while isinstance(made := self._graph.pull(), VideoFrame):
+                out.append(made)
+        except (av.error.BlockingIOError, av.error.EOFError):
+            pass
+        return out

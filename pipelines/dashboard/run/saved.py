@@ -8,9 +8,9 @@ from fastapi.responses import StreamingResponse
 
 from curation.runs.files import SAMPLES, Video, files_by_step, read_videos, saved_steps, step_folder
 from pipelines.dashboard.common.archive import all_files, tar_of
-from pipelines.dashboard.run._charts import Columns
-from pipelines.dashboard.run._status import read_status
+from pipelines.dashboard.run.charts import Columns
 from pipelines.dashboard.run.folder import RunFolder, Stage
+from pipelines.dashboard.run.status import read_status
 
 _CHECKPOINT = re.compile(r"step-(\d+)")
 _VALIDATION_ERROR = re.compile(r"step-(\d+)\.error\.txt")

@@ -1,4 +1,4 @@
-"""`clipmill export --versions`, `--keep`, `--release`, `--check` and `--update`, which take no format."""
+"""The options of `clipmill export` that need code of their own."""
 
 import shlex
 import sys
@@ -15,9 +15,13 @@ from pipelines.catalog.decisions.files import check_name, saved_name
 from pipelines.catalog.words.formatting import count, counted, size
 from pipelines.commands._on_cluster import in_parts
 from pipelines.commands.film_bar import FilmBar
+from pipelines.commands.trainer_folder import ONLY_FOR_TRAINERS
 from pipelines.export.shards.named_versions import keep_version, list_versions, release_version
 from pipelines.export.shards.update import update, why_shards_differ
 from pipelines.export.shards.write import Exported
+
+# ----------------------------------------------------------------------------------------------------------------------
+# `clipmill export --versions`, `--keep`, `--release`, `--check` and `--update`, which take no format.
 
 _PROGRESS_S = 10.0
 
@@ -107,3 +111,30 @@ def _print_versions(versions: Versions) -> None:
         for hold in each.holds:
             holder = f" by {hold.holder}" if hold.holder else ""
             click.echo(f"    {hold.name}: held{holder} since {hold.since.partition('T')[0]}")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The options of `clipmill export`, grouped by its two jobs: shards, and a trainer's folder.
+
+_FOR_BOTH = {"name", "address", "size", "even_motion", "columns", "renew"}
+
+
+def only_for_shards(command: click.Command) -> set[str]:
+    """The names of the options that do not go with `--for`."""
+    options = {str(each.name) for each in command.params if isinstance(each, click.Option)}
+    return options - _FOR_BOTH - ONLY_FOR_TRAINERS
+
+
+class ExportCommand(click.Command):
+    """A command whose help has a section for each kind of export."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        sections = {
+            "Options for both kinds of export": _FOR_BOTH,
+            "WebDataset shards (without --for)": only_for_shards(self),
+            "A trainer's folder (with --for)": ONLY_FOR_TRAINERS,
+        }
+        for heading, names in sections.items():
+            records = [each.get_help_record(ctx) for each in self.params if each.name in names]
+            with formatter.section(heading):
+                formatter.write_dl([record for record in records if record])

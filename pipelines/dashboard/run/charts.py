@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 
 from curation.runs.curves import DRAWN, Curves
-from pipelines.dashboard.run._status import LATEST_STEPS
 from pipelines.dashboard.run.folder import RunFolder, Stage
+from pipelines.dashboard.run.status import LATEST_STEPS
 
 Columns = dict[str, np.ndarray]
 _POINTS = 500  # of a curve

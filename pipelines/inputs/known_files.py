@@ -1,0 +1,179 @@
+"""Compare a dataset's sources with their files as they are now."""
+
+import os
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from curation.errors import CannotDecode
+from curation.fetch.archives import Archives
+from curation.fetch.identity import checksum, source_id
+from curation.fetch.input_policy import Forbidden
+from curation.fetch.local_file import fetched
+from curation.fetch.location import local_path
+from curation.fetch.member import file_name
+from curation.plural import plural
+from curation.source import failed_row
+from pipelines.catalog.dataset import Dataset
+from pipelines.inputs._given import CHANGED
+from pipelines.inputs.found import Found
+from pipelines.inputs.sources import is_there
+from pipelines.inputs.survey import Survey, Touched
+from workers.tasks import in_threads
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Find the sources of a dataset whose files have other content than when they were curated.
+#
+# Another size is enough. Another modification time is not: a folder that was copied or touched must not be curated
+# again, so these files are read and compared.
+
+_THREADS = 8
+_AT_ONCE = 32  # neighbours share an open archive
+
+Row = dict[str, Any]
+
+
+class Changes(NamedTuple):
+    rows: list[Row]
+    """For `sources/`. They take changed videos out of the dataset, and note the new version of the others."""
+    remarks: list[str]
+
+
+def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Callable[[int, int], None]) -> Changes:
+    """`fps`: of folders of frames. `show` is told how many files of how many have been compared."""
+    touched, changed = work.touched(), set(work.resized())
+    if not (touched or changed):
+        return Changes([], [])
+    sources = dataset.sources([*touched, *changed])
+    rows, done = [], 0
+    for some in in_threads(partial(_compare, work), _batches(sources, touched, fps), _THREADS):
+        rows += [row for row, is_same in some if is_same]
+        changed.update(row["source_uri"] for row, is_same in some if is_same is False)
+        show(done := done + len(some), len(touched))
+    curated = _having(sources.filter(pc.field("status") == "ok"), "source_uri", list(changed))
+    remarks = [f"the content of {plural(len(curated), 'video')} has changed; they are curated again"] if curated else []
+    changed.update(work.copies_of(list(changed)))
+    rows = [row for row in rows if row["source_uri"] not in changed]
+    rows += [failed_row(uri, CHANGED, "its content has changed") for uri in sorted(changed)]
+    return Changes(rows, remarks)
+
+
+def _having(sources: pa.Table, column: str, values: Sequence[str]) -> pa.Table:
+    return sources.filter(pc.is_in(sources[column], pa.array(values, pa.string())))
+
+
+def _batches(sources: pa.Table, touched: dict[str, Touched], fps: float | None) -> Iterator[tuple[Any, ...]]:
+    for batch in _having(sources, "source_uri", list(touched)).to_batches(_AT_ONCE):
+        yield [(row, touched[row["source_uri"]]) for row in batch.to_pylist()], fps
+
+
+def _compare(work: Survey, files: list[tuple[Row, Touched]], fps: float | None) -> list[tuple[Row, bool | None]]:
+    """Each row with its file's present version, and whether the content is the same; None if it cannot be read now."""
+    found: list[tuple[Row, bool | None]] = []
+    with closing(Archives()) as archives:
+        for row, now in files:
+            try:
+                is_same = _is_same(work.address(row["source_uri"]), row, now, archives, fps)
+            except (CannotDecode, Forbidden, OSError):
+                is_same = None
+            found.append((row | {"file_version": now.version}, is_same))
+    return found
+
+
+def _is_same(uri: str, row: Row, now: Touched, archives: Archives, fps: float | None) -> bool | None:
+    is_first_look = row["file_version"] is None  # earlier releases noted no version
+    if row["checksum"] is None:
+        has_id = row["source_id"] is not None and not now.has_spans
+        if not has_id or (is_first_look and local_path(uri) is None):
+            return is_first_look
+    with fetched(uri, {"fps": fps} if fps else {}, archives) as source:
+        if row["checksum"] is not None:
+            crc = checksum(source.path)
+            return None if crc is None else bool(crc == row["checksum"])
+        with open(source.path, "rb") as file:
+            return bool(source_id(file, os.path.getsize(source.path)) == row["source_id"])
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# Recognise the videos of a dataset under new names, after their folder or the files were renamed or moved.
+
+_LOOKUP_THREADS = 8
+_LOOKUPS_AT_ONCE = 32  # neighbours share an open archive
+
+_Key = tuple[Any, ...]
+"""Equal for files with the same content."""
+
+
+def moved_files(
+    work: Survey, dataset: Dataset, fps: float | None, show: Callable[[int, int], None]
+) -> dict[str, Found]:
+    """By the uri of a source that is no longer there, or was signed again, the new source with its content.
+
+    `fps`: of folders of frames. `show` is told how many files of how many have been read.
+    """
+    moved = work.signed_again()
+    old_uris, new = work.perhaps_moved()
+    renewed = {each.uri for each in moved.values()}
+    new = [each for each in new if each.uri not in renewed]
+    are_there = in_threads(is_there, zip(map(work.address, old_uris)), _LOOKUP_THREADS)
+    gone = [uri for uri, there in zip(old_uris, are_there, strict=True) if not there]
+    if not gone:
+        return moved
+    sources = dataset.sources(gone)
+    originals = dataset.sources(sources["duplicate_of"].drop_null().to_pylist())
+    content = {row["source_uri"]: row for row in originals.to_pylist()}
+    old: dict[_Key, list[str]] = defaultdict(list)
+    for row in sorted(sources.to_pylist(), key=lambda row: row["status"] == "duplicate"):
+        for key in _keys_of(row, content.get(row["duplicate_of"], row)):
+            old[key].append(row["source_uri"])
+
+    def claim(file: Found, keys: list[_Key]) -> bool:
+        uri = next((uri for key in keys for uri in old.get(key, ()) if uri not in moved), None)
+        if uri is not None:
+            moved[uri] = file
+        return uri is not None
+
+    # Renaming a folder changes nothing about its files, so these need not be read.
+    unknown = [each for each in new if not claim(each, [("version", each.size, each.version, file_name(each.uri))])]
+    sizes = set(sources["size_bytes"].to_pylist())
+    unknown = [each for each in unknown if each.size in sizes]
+    for done, (file, keys) in enumerate(_read(unknown, work, fps), 1):
+        claim(file, keys)
+        show(done, len(unknown))
+    return moved
+
+
+def _keys_of(row: dict[str, Any], original: dict[str, Any]) -> Iterator[_Key]:
+    """`original`: the row itself or, since a copy is not read whole, that of the video which it is a copy of."""
+    size = row["size_bytes"]
+    if row["file_version"] is not None:
+        yield "version", size, row["file_version"], file_name(row["source_uri"])
+    if original["checksum"] is not None:
+        yield "checksum", size, original["checksum"]
+    elif original["source_id"] is not None:
+        yield "id", original["source_id"]
+
+
+def _read(files: list[Found], work: Survey, fps: float | None) -> Iterator[tuple[Found, list[_Key]]]:
+    calls = ((files[start : start + _LOOKUPS_AT_ONCE], work, fps) for start in range(0, len(files), _LOOKUPS_AT_ONCE))
+    for some in in_threads(_with_keys, calls, _LOOKUP_THREADS):
+        yield from some
+
+
+def _with_keys(files: list[Found], work: Survey, fps: float | None) -> list[tuple[Found, list[_Key]]]:
+    found: list[tuple[Found, list[_Key]]] = []
+    with closing(Archives()) as archives:
+        for file in files:
+            with (
+                suppress(CannotDecode, Forbidden, OSError),  # a worker will say what is wrong with it
+                fetched(work.address(file.uri), {"fps": fps} if fps else {}, archives) as source,
+                open(source.path, "rb") as opened,
+            ):
+                identity = source_id(opened, os.path.getsize(source.path))
+                found.append((file, [("checksum", file.size, checksum(source.path)), ("id", identity)]))
+    return found
