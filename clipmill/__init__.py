@@ -16,7 +16,7 @@ if _typing.TYPE_CHECKING:
     from curation.errors import CannotScore
     from curation.rules.rules import RulesError
     from curation.scoring.column import Column, Words
-    from curation.scoring.function import scorer
+    from curation.scoring.custom import scorer
     from curation.scoring.scorer import Audio, ClipInput, Context, Frames, Scorer
     from model.api import batches as batches
     from model.api import sample as sample
@@ -65,7 +65,7 @@ __all__ = [
 
 _MODULES = {
     "curation.scoring.column": "Column Words",
-    "curation.scoring.function": "scorer",
+    "curation.scoring.custom": "scorer",
     "curation.scoring.scorer": "Audio ClipInput Context Frames Scorer",
     "curation.rules.rules": "RulesError",
     "curation.errors": "CannotScore",

@@ -37,9 +37,8 @@ from model.training.launch.failures import (
     naming_compiler_failures,
 )
 from model.training.launch.lockstep import ClipsRemoved, Lockstep, StepAbandoned, StepResult
-from model.training.reports.feeding import DataWait
 from model.training.reports.held_out import HeldOutLoss
-from model.training.reports.metrics import SigmaBuckets, peak_memory, peak_tflops
+from model.training.reports.metrics import DataWait, SigmaBuckets, peak_memory, peak_tflops
 from model.training.reports.stage_log import StageLog, stage_log, traced
 from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.run_file.config_file import from_anywhere

@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.public_rows import texts_without_passwords
+from curation.dataset.job_inputs import texts_without_passwords
 from curation.lists.numbers import EXACT_FLOATS
 from curation.plural import plural
 from curation.rules.columns import BUILT_IN, RESERVED, filterable, is_joined

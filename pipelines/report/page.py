@@ -15,9 +15,9 @@ from functools import partial
 from typing import Any
 
 from curation.clips.delivery import plan_delivery
+from curation.dataset.job_inputs import public_rows
 from curation.dataset.made_from import MadeFrom, made_from
 from curation.dataset.parts import partial_notice
-from curation.dataset.public_rows import public_rows
 from curation.errors import NOT_APPLICABLE, CannotDecode
 from curation.storage.store_cache import as_listed
 from curation.url_secrets import public

@@ -97,12 +97,8 @@ class Chat(_Section):
 
     def chosen(self, choice: Choice, **kind: Any) -> Choice:
         """The choice of `chat` for a role with all that it needs to know. `kind`: keywords of its `Question`."""
-        from curation.scorers.captions import (
-            asking,
-            chat,
-            chat_api,
-            prompts,  # bring the decoders, which a spec alone does not need
-        )
+        from curation.scorers.captions import asking, chat, chat_api
+        from curation.scorers.captions import asking as prompts
 
         no_key = self._why_no_key()
         server = chat_api.ChatServer(

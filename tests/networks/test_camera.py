@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from curation.scorers.motion import _camera_label
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import grey_frames
-from curation.weights import perceptron
 from tests.media import film, film_frames, small_bikes
 from tests.networks.camera import train
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.quick
 def test_the_packaged_network_names_composed_moves() -> None:
     shots = [frame[None] for frame in grey_frames(film_frames("bikes.mp4", 5, step=50), 192)]
     rows, labels = train.table([train.composed(shots, np.random.default_rng((1, seed))) for seed in range(30)])
-    found = perceptron.logits(rows, perceptron.load(train.WEIGHTS)).argmax(1)
+    found = _camera_label.logits(rows, _camera_label.load(train.WEIGHTS)).argmax(1)
     assert len(set(labels)) >= 4
     assert (found == labels).mean() >= 0.5  # many are hard: a subject may hide a blurred scene
 
@@ -29,7 +29,7 @@ def test_the_packaged_network_names_composed_moves() -> None:
 def test_training_is_one_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(perceptron, "_STEPS", 20)
+    monkeypatch.setattr(train, "_STEPS", 20)
     monkeypatch.setattr(sys, "argv", ["train", str(tmp_path), "-o", str(tmp_path / "camera.npz"), "--examples", "3"])
     (tmp_path / "notes.txt").write_text("no video")
     with pytest.raises(SystemExit, match="no usable video"):
@@ -43,5 +43,5 @@ def test_training_is_one_command(
     monkeypatch.setattr(sys, "argv", [*sys.argv, "--labels", str(tmp_path / "labels.json")])
     train.main()
     assert "read 1 shots and 1 labelled clips\ncomposed 3 of 3 clips" in capsys.readouterr().out
-    weights = perceptron.load(tmp_path / "camera.npz")
-    assert perceptron.logits(weights["mean"], weights).shape == (len(LABELS),)
+    weights = _camera_label.load(tmp_path / "camera.npz")
+    assert _camera_label.logits(weights["mean"], weights).shape == (len(LABELS),)

@@ -2,15 +2,46 @@
 
 import hashlib
 import json
+import string
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, field
+from functools import cache
+from importlib.resources import files
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.data_files import read_yaml
 from curation.errors import CannotScore
 from curation.scorers.captions.answers.check import Written
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The prompts of captions that a model behind the chat API writes: data, in prompts.yaml beside this file.
+
+PROMPT_OF = {
+    "caption_spatial": "picture",
+    "caption_temporal": "motion",
+    "caption_short": "short",
+    "caption_long": "long",
+    "caption_merge": "merge",
+}
+"""The preset that a role takes where a job names no other."""
+
+
+@cache
+def presets() -> dict[str, str]:
+    """The texts by name."""
+    texts: dict[str, str] = read_yaml((files(__package__) / "prompts.yaml").read_bytes())
+    return texts
+
+
+def prompt(role: str, given: str | None = None) -> str:
+    """What a role's model is asked: the preset that `given` names, else `given` itself, else the role's own preset."""
+    return presets().get(given or PROMPT_OF[role], given or "")
+
+
+# ----------------------------------------------------------------------------------------------------------------------
 
 MIN_SIDE_PX = 32
 _ASSUMED_FPS = 2.0
@@ -84,3 +115,20 @@ class TimedFrames(list[NDArray[np.uint8]]):
         """Return so many of them, evenly spaced."""
         indices = np.round(np.linspace(0, len(self) - 1, min(len(self), count))).astype(int)
         return TimedFrames([self[index] for index in indices], self.times_s[indices])
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The answer to a yes-or-no question, from the probabilities of a model's first token.
+
+CANDIDATES = 5
+"""The most likely first tokens that are looked at. Some servers give no more."""
+_LEAST_TOTAL = 0.05  # of yes and no together: below it, the model is about to say something else
+
+
+def probability_of_yes(first_tokens: Iterable[tuple[str, float]]) -> float | CannotScore:
+    """Return the probability of "yes", given that the answer is "yes" or "no" in any spelling."""
+    words = [(token.strip(string.punctuation + string.whitespace).lower(), each) for token, each in first_tokens]
+    yes, no = (sum(probability for word, probability in words if word == wanted) for wanted in ("yes", "no"))
+    if yes + no < _LEAST_TOTAL:
+        return CannotScore("no_answer", "the model's answer begins with neither yes nor no")
+    return yes / (yes + no)

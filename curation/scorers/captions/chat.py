@@ -23,15 +23,14 @@ from typing import Any
 import numpy as np
 
 from curation.errors import CannotScore
-from curation.scorers.captions import _json_answer, _media, _yes_no
+from curation.scorers.captions import _json_answer, _media, asking
 from curation.scorers.captions._attempts import Attempts
 from curation.scorers.captions._media import Part
-from curation.scorers.captions._settings import NO_VIDEO
 from curation.scorers.captions.answers.check import Written, checked
 from curation.scorers.captions.answers.retry import flaw_of, second_question
 from curation.scorers.captions.asking import Question, Result, TimedFrames
 from curation.scorers.captions.caption_flaws import with_answer
-from curation.scorers.captions.chat_api import PATIENCE_S, Answer, ChatClient, ChatServer
+from curation.scorers.captions.chat_api import NO_VIDEO, PATIENCE_S, Answer, ChatClient, ChatServer
 from curation.scorers.captions.merge import EXAMPLES, QUESTION, MergedCaption, check_merged, merge_pairs
 from curation.url_secrets import without_secrets
 from curation.weights.registry import Choice, load
@@ -43,7 +42,7 @@ MOST_REQUESTS = 256
 _VIDEO_ENGINES = ("vllm", "sglang")  # they refuse a video that their model cannot take; others may drop it silently
 _BAD_REQUEST = ("server_refused: 400", "server_refused: 415", "server_refused: 422", "server_error")
 _TRIAL_GRACE_S = 10.0  # that the other servers get once one has passed its trial
-_LOGPROBS = {"logprobs": True, "top_logprobs": _yes_no.CANDIDATES}
+_LOGPROBS = {"logprobs": True, "top_logprobs": asking.CANDIDATES}
 _NO_LOGPROBS = (
     "the server gives no log-probabilities (`logprobs`), which a question needs; use a server that does, such as vLLM, "
     "or a local captioner"
@@ -334,7 +333,7 @@ def _json_results(questions: Mapping[str, Question], answer: Answer) -> dict[str
 
 def _result(asked: Question, answer: Answer) -> Result:
     if asked.yes_or_no:
-        return _yes_no.probability_of_yes(answer.first_tokens) if answer.first_tokens else _no_logprobs()
+        return asking.probability_of_yes(answer.first_tokens) if answer.first_tokens else _no_logprobs()
     if asked.values:
         text = " ".join(answer.text.split()).strip('"“” ')
         named = {value.casefold(): value for value in asked.values}

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from curation.errors import CannotScore
-from curation.scorers.captions import _yes_no, prompts
+from curation.scorers.captions import asking
 from curation.scorers.captions.answers.check import Written, checked
 from curation.scorers.captions.answers.retry import flaw_of, second_question
 from curation.scorers.captions.asking import MIN_SIDE_PX, Question, Result, TimedFrames
@@ -37,7 +37,7 @@ def question(
 ) -> Question:
     """What is asked for a role. The other arguments are keys of `models.captioner`, and keywords of `Question`."""
     asked = Question(
-        prompts.prompt(role, prompt),
+        asking.prompt(role, prompt),
         frames=1 if role == "caption_spatial" else frames,
         size_px=size,
         tokens=tokens or (256 if role == "caption_long" else 64),
@@ -181,7 +181,7 @@ def _results(reading: "Reading", asked: Question) -> Sequence[Result]:
     if asked.values:
         return reading.choose(asked.prompt, asked.values)
     if asked.yes_or_no:
-        return list(map(_yes_no.probability_of_yes, reading.first_tokens(asked.prompt, _yes_no.CANDIDATES)))
+        return list(map(asking.probability_of_yes, reading.first_tokens(asked.prompt, asking.CANDIDATES)))
     return [_caption(answer, asked) for answer in reading.describe(asked.prompt, asked.tokens)]
 
 

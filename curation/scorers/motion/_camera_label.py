@@ -1,5 +1,6 @@
 """The `camera` label: a small network on a summary of a clip's tracked motion, trained by tests/networks/camera."""
 
+import functools
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -9,7 +10,6 @@ from numpy.lib.stride_tricks import sliding_window_view
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import check_frames, grey_frames
 from curation.scorers.motion.path import CameraPath, Step, camera_path
-from curation.weights import perceptron
 
 NAME = "camera_network@2"
 SHORT_SIDE_PX = 128
@@ -28,8 +28,8 @@ def path_at_2_fps(frames: np.ndarray, times_s: np.ndarray) -> CameraPath:
 
 def label_and_confidence(path: CameraPath) -> tuple[str, float]:
     """Return one of `LABELS`, and the probability that the network gives it."""
-    logits = perceptron.logits(features(*path.half_seconds()), perceptron.load(WEIGHTS))
-    return LABELS[int(logits.argmax())], round(float(1 / np.exp(logits - logits.max()).sum()), 2)
+    scores = logits(features(*path.half_seconds()), load(WEIGHTS))
+    return LABELS[int(scores.argmax())], round(float(1 / np.exp(scores - scores.max()).sum()), 2)
 
 
 def features(steps: Sequence[Step], gaps_s: np.ndarray) -> np.ndarray:
@@ -76,3 +76,25 @@ def _path(steps: np.ndarray, gaps_s: np.ndarray) -> np.ndarray:
             [unsteady, measured],
         ]
     )
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A small fully connected classifier with weights in the package. It runs in NumPy.
+
+Weights = dict[str, np.ndarray]
+_LAYERS = 3
+
+
+def logits(rows: np.ndarray, weights: Weights) -> np.ndarray:
+    """(..., classes) for rows of features (..., features)."""
+    x: np.ndarray = (rows - weights["mean"]) / weights["deviation"]
+    for layer in range(_LAYERS):
+        x = (np.maximum(x, 0) if layer else x) @ weights[f"layer{layer}"] + weights[f"bias{layer}"]
+    return x
+
+
+@functools.cache
+def load(path: Path) -> Weights:
+    """Read the weights that tests/networks/camera/train.py has written."""
+    with np.load(path) as weights:
+        return {name: array.astype(np.float32) for name, array in weights.items()}

@@ -27,10 +27,17 @@ from model.data.sample import TrainingSample, signed
 from model.diffusion.loss import DiffusionLoss
 from model.diffusion.preconditioning import Denoiser
 from model.families.json_files import read_json
-from model.families.svd.cost import blocks_of, shape_of, step_flops
+from model.families.svd.cost import (
+    Workload,
+    adapted_layers,
+    blocks_of,
+    is_trained,
+    network_of_folder,
+    shape_of,
+    step_flops,
+)
 from model.families.svd.encode import EncodedBatch, Encoder, compile_autoencoder, motion_map
 from model.families.svd.starting_point import learned_c_in, starting_point, token_width
-from model.families.svd.workload import Workload, adapted_layers, is_trained, network_of_folder
 from model.families.wan.directory import is_wan
 from model.families.wan.single_file import refuse_single_file
 from model.network.unet import VideoUNet

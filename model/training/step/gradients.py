@@ -14,7 +14,7 @@ from torch.distributed.fsdp._fully_shard._fsdp_collectives import DefaultAllGath
 from torch.distributed.tensor import DTensor
 
 from model.training.step.optimizers import local, padded
-from model.training.step.ordered_reduce import OrderedReduceScatter, add_replicated
+from model.training.step.sharding import OrderedReduceScatter, add_replicated
 
 # ----------------------------------------------------------------------------------------------------------------------
 # When the ranks exchange weights and gradients during the micro-steps of one update.

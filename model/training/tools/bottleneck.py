@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import torch
 
 from curation.plural import plural
-from model.training.reports.feeding import ways_to_feed
+from model.training.reports.metrics import ways_to_feed
 from model.training.step.layout import ASSUMED_MFU, LEAST_MICRO_STEP_S, Hardware, Layout
 from model.training.tools.compiled_gradients import GradientDifference
 

@@ -28,8 +28,7 @@ from model.training._groups import Ranks
 from model.training._output import file_sizes, output_folder, remove_empty_folders, remove_files, write_file
 from model.training.family import Family, starting_point
 from model.training.launch.ranks import process_group
-from model.training.reports.feeding import sample_cost
-from model.training.reports.metrics import peak_memory
+from model.training.reports.metrics import peak_memory, sample_cost
 from model.training.run import prepare
 from model.training.run_file.config import TrainConfig, data_of
 from model.training.stage import StageTrainer

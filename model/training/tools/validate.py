@@ -24,9 +24,8 @@ from model.training._adapters import add_adapters
 from model.training._checks import check_trainable, checked_data, checked_layout, stage_folder
 from model.training._output import output_folder
 from model.training.family import Family, starting_point
-from model.training.reports.feeding import cores_line, sample_cost
 from model.training.reports.held_out import read_held_out, spread_over
-from model.training.reports.metrics import peak_tflops, with_progress
+from model.training.reports.metrics import cores_line, peak_tflops, sample_cost, with_progress
 from model.training.reports.weights_and_biases import check_wandb
 from model.training.run import NO_HELD_OUT_LOSS, shards_to_update
 from model.training.run_file.config import StageConfig, TrainConfig, data_of

@@ -30,8 +30,7 @@ from curation.storage.storage import Storage
 from curation.storage.tars import copy_without, key, members
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.words.formatting import clip_count
-from pipelines.changes.removal._noted import UNREACHABLE, record_in
-from pipelines.changes.removal._takedown import Takedown, Trace
+from pipelines.changes.removal._takedown import UNREACHABLE, Takedown, Trace, record_in
 from pipelines.changes.removal.shards import _index
 from pipelines.trainers import takedown as trainer_folders
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self, TypeVar
 
-from curation.dataset.public_rows import public_rows, with_relative_sources
+from curation.dataset.job_inputs import public_rows, with_relative_sources
 from curation.dataset.schema import BY_HAND
 from curation.rules.choices import choices_of, with_changes
 from curation.rules.rules import Rule, Rules, parse_rules

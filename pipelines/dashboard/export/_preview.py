@@ -15,7 +15,7 @@ from pipelines.catalog.decisions.files import read_decision, splits_of
 from pipelines.catalog.tables.media import clip_media
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import drawn_mask, for_player
-from pipelines.dashboard.common.delivered_media import plain_codec
+from pipelines.dashboard.common.files import plain_codec
 from pipelines.dashboard.export._choices import AS_NEEDED
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.plan import (

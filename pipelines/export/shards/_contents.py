@@ -13,14 +13,14 @@ from curation.fetch.content_credentials import NO_MANIFEST, SOURCE_TYPE
 from curation.url_secrets import without_secrets
 from pipelines.catalog.tables.sql import quote
 
-_TOTALS = "count(*), count(DISTINCT source_id), sum(round({} * 1e6)), min(source_id), max(source_id)"
+_SUMS = "count(*), count(DISTINCT source_id), sum(round({} * 1e6)), min(source_id), max(source_id)"
 _TRIMMED_S = "coalesce(clean_end_s - clean_start_s, duration_s)"
 Totals = tuple[int, int, float]
 """Clips, source videos and seconds."""
 
 
 class _PartTotals(NamedTuple):
-    """A row of `_TOTALS`."""
+    """A row of `_SUMS`."""
 
     clips: int
     sources: int
@@ -34,7 +34,7 @@ class Contents:
     """The totals, licenses and models of some clips, as plain data that can be stored as JSON.
 
     Attributes:
-        total: the columns of `_TOTALS`.
+        total: the columns of `_SUMS`.
         licenses: each license, followed by the same.
         models: pairs of a model and a column that it computed.
         source_types: like `licenses`, of the clips whose video has a C2PA manifest.
@@ -50,7 +50,7 @@ class Contents:
         """Summarize the rows of the relation `clips` that satisfy a condition in SQL. `trims`: with `crop: auto`."""
         columns, rows = con.table("clips").columns, f"FROM clips WHERE {condition}"
         licensed = "nullif(trim(license::VARCHAR), '')" if "license" in columns else "NULL"
-        sums = _TOTALS.format(_TRIMMED_S if trims else "duration_s")
+        sums = _SUMS.format(_TRIMMED_S if trims else "duration_s")
         (total,) = con.execute(f"SELECT {sums} {rows}").fetchall()
         licenses = con.execute(f"SELECT {licensed}, {sums} {rows} GROUP BY 1 ORDER BY 1").fetchall()
         named = [each for each in columns if each.endswith("_model") and each.removesuffix("_model") in columns]
@@ -101,7 +101,7 @@ def models_by_column(parts: Iterable[Contents], columns: Collection[str], inputs
 
 
 def _added(rows: Sequence[Sequence[Any]]) -> Totals:
-    """Add rows of `_TOTALS` up. A video counts once; it can be in several parts only as their first or last one."""
+    """Add rows of `_SUMS` up. A video counts once; it can be in several parts only as their first or last one."""
     parts = [_PartTotals(*row) for row in rows]
     edge_sources = [source for part in parts for source in {part.first_source, part.last_source}]
     repeats = len(edge_sources) - len(set(edge_sources))

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.clips.delivery import CONVERTED_CODEC, DISPLAY_TRANSFORM, TONE_MAPPED
-from curation.dataset.public_rows import count_secrets
+from curation.dataset.job_inputs import count_secrets
 from curation.errors import writing_scratch
 from curation.scorers.captions.scorer import ORIGINALS
 from curation.storage.storage import Storage

@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from curation.scorers.captions.answers.check import Written, checked
-from curation.scorers.captions.prompts import presets
+from curation.scorers.captions.asking import presets
 from tests.benchmarks.harness import new_parser
 
 MOST_GOOD, MOST_FLAWED = 500, 100

@@ -38,8 +38,8 @@ from model.conditioning.latents import KLAutoencoder
 from model.conditioning.text import TransformersTextEncoder, WordsTextEncoder
 from model.data.order import Streams
 from model.data.sample import TrainingSample
+from model.families.svd.cost import Workload
 from model.families.svd.encode import Encoder
-from model.families.svd.workload import Workload
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks import VideoModel
 from model.tasks.description import published_image_to_video

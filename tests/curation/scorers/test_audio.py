@@ -7,9 +7,8 @@ import numpy as np
 import pytest
 
 from curation.scorers.audio.scorer import Levels
-from curation.scoring.custom import Packed, ScorerError
+from curation.scoring.custom import Packed, ScorerError, scorer
 from curation.scoring.finished_clip import FinishedClip
-from curation.scoring.function import scorer
 from curation.scoring.plan import Task
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import Audio, Context

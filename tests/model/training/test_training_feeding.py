@@ -15,7 +15,7 @@ from model.data.order import Streams
 from model.data.sample import TrainingSample
 from model.families.svd.encode import Encoder
 from model.families.svd.starting_point import starting_point
-from model.training.reports.feeding import DataWait
+from model.training.reports.metrics import DataWait
 from model.training.run import run
 from model.training.run_file.presets import preset
 from tests.model.training.device_waits import DeviceWaits, waits_of_a_pass

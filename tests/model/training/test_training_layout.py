@@ -11,8 +11,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 
 from curation.cluster.nodes import RayNode
 from model.commands.train import train
-from model.families.svd.cost import Shape
-from model.families.svd.workload import Workload
+from model.families.svd.cost import Shape, Workload
 from model.network.attention import TemporalTransformerBlock
 from model.network.unet import UNetConfig, VideoUNet
 from model.training.checkpoints.checkpoint import Checkpointer

@@ -17,13 +17,13 @@ from pathlib import Path
 import numpy as np
 
 from curation.errors import CannotDecode
+from curation.scorers.motion import _camera_label
 from curation.scorers.motion._camera_label import SHORT_SIDE_PX, WEIGHTS, features, path_at_2_fps
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import grey_frames
 from curation.scorers.motion.path import Step
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
-from curation.weights import perceptron
 from curation.weights.packaged import file_sha256
 from tests.networks.camera._moves import random_move
 from tests.networks.camera._scene import Scene, Shot
@@ -38,6 +38,7 @@ _READ_SHORT_SIDE_PX = 192
 _MIN_CONTRAST = 12  # grey levels; less is a black frame or a card
 _FIXED_FRACTION = 0.7  # of the steps of a fixed camera; in the others a subject may hide the scene
 _FIXED_VOTES, _FIXED_STEP = 0.2, 0.001  # of a pair of frames whose camera surely stands still
+_BATCH, _STEPS = 128, 600
 _WIDTH, _NOISE = 64, 0.5
 _REAL_WEIGHT = 8  # times that a labelled clip counts
 _COPIES = 2
@@ -80,10 +81,40 @@ def main() -> None:
     print(f"weights are in {options.output}")
 
 
-def trained(examples: Sequence[Example], real: list[Example], seed: int = 0) -> perceptron.Weights:
+def fit(
+    rows: np.ndarray, labels: np.ndarray, classes: int, *, width: int, noise: float, seed: int = 0
+) -> _camera_label.Weights:
+    """Weights for float32 rows (N, features) and their classes (N,).
+
+    `noise`, in standard deviations, is added to every feature, because real footage differs from composed examples.
+    """
+    import torch
+    from torch import nn
+
+    torch.manual_seed(seed)
+    mean, deviation = rows.mean(0), rows.std(0) + 0.01
+    inputs, targets = torch.from_numpy((rows - mean) / deviation), torch.from_numpy(labels)
+    layers = [nn.Linear(*sizes) for sizes in itertools.pairwise((rows.shape[1], width, width, classes))]
+    network = nn.Sequential(layers[0], nn.ReLU(), layers[1], nn.ReLU(), layers[2])
+    optimizer = torch.optim.AdamW(network.parameters(), weight_decay=0.3)
+    schedule = torch.optim.lr_scheduler.OneCycleLR(optimizer, 5e-3, total_steps=_STEPS)
+    for _ in range(_STEPS):
+        chosen = torch.randint(len(inputs), (_BATCH,))
+        noisy = inputs[chosen] + noise * torch.randn(_BATCH, inputs.shape[1])
+        optimizer.zero_grad()
+        nn.functional.cross_entropy(network(noisy), targets[chosen]).backward()
+        optimizer.step()
+        schedule.step()
+    weights = {"mean": mean, "deviation": deviation}
+    for number, layer in enumerate(layers):
+        weights |= {f"layer{number}": layer.weight.detach().numpy().T, f"bias{number}": layer.bias.detach().numpy()}
+    return {name: array.astype(np.float16) for name, array in weights.items()}
+
+
+def trained(examples: Sequence[Example], real: list[Example], seed: int = 0) -> _camera_label.Weights:
     """From composed and from labelled clips."""
     rows, labels = table(with_failures(examples, np.random.default_rng(0)) + real * _REAL_WEIGHT)
-    return perceptron.fit(rows, labels, len(LABELS), width=_WIDTH, noise=_NOISE, seed=seed)
+    return fit(rows, labels, len(LABELS), width=_WIDTH, noise=_NOISE, seed=seed)
 
 
 def shots_of(frames: np.ndarray) -> list[Shot]:

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from curation.scorers.captions.answers.check import Written, checked
-from curation.scorers.captions.prompts import presets
+from curation.scorers.captions.asking import presets
 
 PROMPT = presets()["short"]
 DOG = "A dog runs on a beach."

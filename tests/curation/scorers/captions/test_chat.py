@@ -12,7 +12,7 @@ import pytest
 
 from curation.errors import CannotScore
 from curation.scorers.captions import _attempts, chat_api
-from curation.scorers.captions.prompts import PROMPT_OF, presets, prompt
+from curation.scorers.captions.asking import PROMPT_OF, presets, prompt
 from curation.scoring.finished_clip import FinishedClip
 from curation.weights.registry import load
 from pipelines.errors import Refused

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import torch
 
-from curation.scorers.captions import _vlm, _yes_no
+from curation.scorers.captions import _vlm, asking
 from curation.scorers.captions._reading import Answer, Reading
 from curation.scorers.captions.asking import Question, TimedFrames
 from curation.scorers.captions.local import finished
@@ -132,7 +132,7 @@ def test_a_question_goes_to_the_jobs_captioner_and_needs_yes_or_no(smolvlm: Path
     assert (unanswered.reason, small.reason) == ("no_answer", "too_small")  # the random model knows neither word
     words = iter([" Yes", "no"] + ["w"] * 3)
     monkeypatch.setattr(model._model, "text", lambda ids: next(words))
-    monkeypatch.setattr(_yes_no, "_LEAST_TOTAL", 0)
+    monkeypatch.setattr(asking, "_LEAST_TOTAL", 0)
     assert 0.5 < model.probability_of_yes([frames])[0] < 1
 
 
