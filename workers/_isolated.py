@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import Any
 
 from curation.errors import CannotScore
-from curation.scoring.batching import Batches
 from curation.scoring.column import failure
 from curation.scoring.custom import described
 from curation.scoring.loaded import load
@@ -22,7 +21,7 @@ _GRACE_S = 10.0
 
 
 class Isolated:
-    """Called like `curation.scoring.loaded.Loaded`. After a crash or a timeout the next call starts a new process."""
+    """Call it with clips to get their columns. After a crash or a timeout the next call starts a new process."""
 
     def __init__(self, task: Task, context: Context, clock: str) -> None:
         """`clock`: the name under which `spent` reports. Raises CannotStart."""
@@ -82,7 +81,6 @@ class _Inside:
             self._loaded = load(task, context, {})
         except (Exception, SystemExit) as error:  # the user's code
             raise CannotStart(described(error)) from None
-        self._batches = Batches(task.scorer.batch, task.scorer.name)
         self._limit_s = task.scorer.timeout_s or _SETUP_S
 
     def __call__(self, clips: Sequence[ClipInput]) -> Iterator[tuple[Any, float]]:
@@ -90,7 +88,7 @@ class _Inside:
         began = time.process_time()
         faulthandler.dump_traceback_later(self._limit_s + _GRACE_S, exit=True)  # should the parent be gone by then
         try:
-            rows: Any = self._batches.map(self._loaded, clips)
+            rows: Any = list(map(self._loaded.row_of, self._loaded.score(clips)))
         except CannotScore as error:
             rows = str(error.reason)
         except (Exception, SystemExit) as error:  # the boundary of one batch

@@ -5,7 +5,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import replace
 from typing import Any, NamedTuple
 
 import cv2
@@ -23,7 +22,7 @@ from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task
 from curation.scoring.prefetch import Prefetch
 from curation.scoring.runner import Runner, in_this_process
-from curation.scoring.scorer import ClipInput, Context
+from curation.scoring.scorer import Context
 from workers import watchdog
 from workers._isolated import Isolated
 from workers.child import CannotStart
@@ -203,31 +202,22 @@ class ScorerActor:
             logging.getLogger("curation").warning(self._warning)
             self._warning = None
         for runner in self._runners:
-            runner.run(clips)
+            # Each batch gets the whole time limit: a slow model may need more for a segment, without hanging.
+            runner.run(clips, before_batch=watchdog.allow)
         for clip in clips:
             apply_gates(clip, self._gates)
 
     def _runner(self, task: Task, context: Context, loaded: dict[str, Any]) -> Runner:
         if task.scorer.timeout_s is None:
-            return _timed_by_batch(in_this_process(task, context, loaded))
+            return in_this_process(task, context, loaded)
         isolated = Isolated(task, context, self._clock)
-        return Runner(task.scorer, isolated, task.models(), context.threads, isolated.spent, task.frames)
+        return Runner(task.scorer, isolated, dict, task.models(), context.threads, isolated.spent, task.frames)
 
     def _spent(self) -> dict[str, float]:
         spent: Counter[str] = Counter()
         for runner in self._runners:
             spent.update(runner.take_usage())
         return dict(spent)
-
-
-def _timed_by_batch(runner: Runner) -> Runner:
-    """Each batch gets the watchdog's whole time limit: a slow model may need more for a segment, without hanging."""
-
-    def score(clips: Sequence[ClipInput]) -> Sequence[Mapping[str, Any]]:
-        watchdog.allow()
-        return runner.score(clips)
-
-    return replace(runner, score=score)
 
 
 # ----------------------------------------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 """A clip's gray frames with their times, and what several scorers derive from them."""
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -12,7 +12,6 @@ from numpy.typing import NDArray
 from curation.clips.clean_range import clean_range
 from curation.clips.delivery import CROP_SUBJECT, is_ample
 from curation.clips.mask import OVERLAY_BOXES
-from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut
 from curation.errors import CannotScore
 from curation.scorers.flaws.in_time import TimeFlaws, time_flaws
@@ -78,10 +77,8 @@ _ROUNDING_S = 0.001  # of the stored times of overlays
 
 
 @dataclass(eq=False, repr=False)
-class ClipFrames(Mapping[str, Any]):
+class ClipFrames:
     """The whole frames of a clip in gray, as (N, H, W) arrays. Frames are numbered from the clip's start.
-
-    It reaches scorers as `ClipInput.source`, so it is also a mapping with the documented keys.
 
     Attributes:
         sampled: the frames at 2 fps, with about 512x288 pixels.
@@ -205,35 +202,16 @@ class ClipFrames(Mapping[str, Any]):
         """Decode the frames with these numbers at the size of `sampled`. Raises CannotDecode."""
         return decoded_luma(self.data, numbers).frames()[0]
 
-    @cached_property
-    def _documented(self) -> dict[str, Any]:
-        if self.candidates is None:
-            return {"layout": self.layout}
-        # Without its repeated fields, a clip may have a candidate right at an end.
-        return {"layout": self.layout, "continuity": continuity(self.candidates, -1, self.count + 1)}
-
-    def __getitem__(self, key: str) -> Any:
-        return self._documented[key]
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._documented)
-
-    def __len__(self) -> int:
-        return len(self._documented)
-
 
 def frames_of(clip: ClipInput) -> ClipFrames:
     """Return the frames of a clip for a scorer with `needs_luma`. Raises CannotScore: `no_frames`."""
-    if isinstance(clip.source, ClipFrames):
-        return clip.source
+    if isinstance(shared := clip.source.get("frames"), ClipFrames):
+        return shared
     # The input comes from a later stage, or from a program that has built it itself.
     if clip.luma is None:
         raise CannotScore("no_frames", "no frame was decoded")
     sampled, run = clip.luma
-    given = {name: value for name, value in clip.source.items() if name in ClipFrames.__match_args__}
-    if "timing" not in given:
-        given["timing"] = _at_constant_rate(len(sampled), len(run), clip.row)
-    return ClipFrames(sampled, run, row=clip.row, data=clip.data, **given)
+    return ClipFrames(sampled, run, _at_constant_rate(len(sampled), len(run), clip.row), clip.row, clip.data)
 
 
 def part_of(images: Luma, box: Box, shape: Sequence[int]) -> Luma:

@@ -2,8 +2,10 @@
 
 import logging
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
+
+from curation.scoring.column import failure
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -39,23 +41,23 @@ class Batches:
 
         Raises:
             torch.cuda.OutOfMemoryError: one item alone does not fit.
+            CannotScore: `run` does not give one result per item.
         """
         results: list[R] = []
         while len(results) < len(items):
             batch = items[len(results) : len(results) + min(self.size, most or self.size)]
-            answers: Sequence[R] | None = None
             try:
                 answers = run(batch)
             except _out_of_memory():
                 if len(batch) == 1:
                     raise
-            if answers is None:  # out here, because the exception holds on to what the model had on the GPU
-                self._halve(len(batch))
+            else:
+                if isinstance(answers, str | Mapping) or not hasattr(answers, "__len__") or len(answers) != len(batch):
+                    raise failure("wrong_type", f"expected a list with one result per clip, got {answers!r:.40}")
+                results.extend(answers)
+                self._count(len(batch))
                 continue
-            if len(answers) != len(batch):
-                raise RuntimeError(f"{self._model} gave {len(answers)} results for a batch of {len(batch)}")
-            results.extend(answers)
-            self._count(len(batch))
+            self._halve(len(batch))  # out here, because the exception holds on to what the model had on the GPU
         return results
 
     def _count(self, fitted: int) -> None:

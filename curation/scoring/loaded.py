@@ -3,33 +3,30 @@
 import copy
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 
 from curation.errors import CannotScore
+from curation.scoring.batching import Batches
 from curation.scoring.column import Column, failure, stored_value
 from curation.scoring.plan import Task
-from curation.scoring.scorer import ClipInput, Context, Scorer
+from curation.scoring.scorer import Context, Scorer
 
 
 class Loaded:
-    """Call it with clips to get the value or the error of each column for each clip."""
+    """`score` gives a result for each clip, in batches that fit the GPU, and raises what the scorer raises."""
 
     def __init__(self, scorer: Scorer, columns: Sequence[Column], context: Context) -> None:
         self.scorer, self._columns = copy.copy(scorer), columns  # the declaration stays free of models
         weights = [Path(path).expanduser() for path in scorer.weights]
         self.scorer.setup(replace(context, columns=[column.column for column in columns], weights=weights))
+        self.score = partial(Batches(scorer.batch, scorer.name).map, self.scorer.score)
 
-    def __call__(self, clips: Sequence[ClipInput]) -> list[dict[str, Any]]:
-        """Raises what the scorer raises, or CannotScore if it does not give one result per clip."""
-        results = self.scorer.score(clips)
-        if isinstance(results, str | Mapping) or not hasattr(results, "__len__") or len(results) != len(clips):
-            raise failure("wrong_type", f"expected a list with one result per clip, got {results!r:.40}")
-        return [self._row(result) for result in results]
-
-    def _row(self, result: Any) -> dict[str, Any]:
+    def row_of(self, result: Any) -> dict[str, Any]:
+        """Return the value or the error of each column."""
         row: dict[str, Any] = {}
         for column in self._columns:
             try:

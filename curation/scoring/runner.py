@@ -1,8 +1,9 @@
 """The one way in which a scorer is run: it gets the inputs that it declared, and a failure costs one clip's score."""
 
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from itertools import islice
 from typing import Any
 
 import numpy as np
@@ -10,7 +11,6 @@ from numpy.typing import NDArray
 
 from curation.clips.clean_range import CleanRange
 from curation.errors import NO_AUDIO, CannotDecode, CannotScore
-from curation.scoring.batching import Batches
 from curation.scoring.column import SCORED_ON
 from curation.scoring.finished_clip import Cropped, FinishedClip
 from curation.scoring.loaded import load
@@ -38,7 +38,8 @@ class Runner:
 
     Attributes:
         scorer: its declaration.
-        score: gives the columns of each clip, as `curation.scoring.loaded.Loaded` does, here or in another process.
+        score: gives a result for each clip, here or in another process.
+        row_of: turns a result into columns.
         models: the columns, and what measures each.
         take_usage: see `Scorer.take_usage`.
         frames: those that it gets with the job's models; None for the ones that it declares.
@@ -47,7 +48,8 @@ class Runner:
     """
 
     scorer: Scorer
-    score: Callable[[Sequence[ClipInput]], Sequence[Mapping[str, Any]]]
+    score: Callable[[Sequence[ClipInput]], Sequence[Any]]
+    row_of: Callable[[Any], dict[str, Any]]
     models: Mapping[str, str]
     threads: int = 1
     take_usage: Callable[[], Mapping[str, float]] = dict
@@ -69,12 +71,23 @@ class Runner:
         if self.prefetch is not None:
             self.prefetch.await_answers(self, (clip for batch in self._batches(clips)[:1] for clip in batch))
 
-    def run(self, clips: Sequence[FinishedClip]) -> None:
-        """Score the clips that no gate has stopped, a batch at a time. Never raises."""
-        batches = self._batches(clips)
-        for number, batch in enumerate(batches):
-            self._start(batches[number : number + 2])
-            each_on_failure(self._fill_in, batch, self.fail)
+    def run(self, clips: Sequence[FinishedClip], before_batch: Callable[[], None] = lambda: None) -> None:
+        """Score the clips that no gate has stopped. The clips of a failed batch are tried alone. Never raises."""
+        waiting = deque(self._batches(clips))
+        while waiting:
+            self._start(islice(waiting, 2))
+            shown, inputs = self._inputs(waiting.popleft())
+            before_batch()
+            try:
+                rows = list(map(self.row_of, self.score(inputs))) if shown else []
+            except Exception as error:  # the boundary of one item, whatever it does to a model
+                if len(shown) == 1:
+                    self.fail(shown[0], _reason(error))
+                else:
+                    waiting.extendleft([clip] for clip in reversed(shown))
+            else:
+                for clip, row in zip(shown, rows, strict=True):
+                    self._write(clip, row)
 
     def fail(self, clip: FinishedClip, reason: str) -> None:
         """Record why the clip has none of the columns."""
@@ -84,7 +97,7 @@ class Runner:
         waiting, size = [clip for clip in clips if clip.row.get("gate") is None], self.scorer.batch
         return [waiting[start : start + size] for start in range(0, len(waiting), size)]
 
-    def _start(self, batches: Sequence[Sequence[FinishedClip]]) -> None:
+    def _start(self, batches: Iterable[Sequence[FinishedClip]]) -> None:
         if self.prefetch is not None:
             self.prefetch.start(self, self._input, (clip for batch in batches for clip in batch))
 
@@ -101,17 +114,18 @@ class Runner:
         # Earlier scorers of the stage have added columns since it was prepared.
         return replace(self.prefetch.take(self, self._input, clip), row=dict(clip.row))
 
-    def _fill_in(self, clips: Sequence[FinishedClip]) -> None:
-        """Raises what the scorer raises."""
-        shown = []
+    def _inputs(self, clips: Sequence[FinishedClip]) -> tuple[list[FinishedClip], list[ClipInput]]:
+        """Return the clips that have an input, and their inputs. The others fail."""
+        shown, inputs = [], []
         for clip in clips:
             try:
-                shown.append((clip, self._current_input(clip)))
+                inputs.append(self._current_input(clip))
+                shown.append(clip)
             except CannotDecode as error:
                 self.fail(clip, error.reason)
-        results = self.score([given for _, given in shown]) if shown else []
-        for (clip, _), columns in zip(shown, results, strict=True):
-            self._write(clip, columns)
+            except Exception as error:  # the boundary of one item, whatever it does to a decoder
+                self.fail(clip, _reason(error))
+        return shown, inputs
 
     def _write(self, clip: FinishedClip, columns: Mapping[str, Any]) -> None:
         clip.row |= {f"{column}_model": model for column, model in self.models.items()} | dict(columns)
@@ -130,31 +144,13 @@ def in_this_process(task: Task, context: Context, models: dict[str, Any]) -> Run
     """Load a task. `models`: see `curation.scoring.loaded.load`."""
     loaded = load(task, context, models)
     scorer = loaded.scorer
-    batches = Batches(scorer.batch, scorer.name)
-    score = partial(batches.map, loaded)
     prepare = scorer.prepare_input if isinstance(scorer, PreparesInput) else None
-    return Runner(scorer, score, task.models(), context.threads, scorer.take_usage, task.frames, prepare)
+    names = task.models()
+    return Runner(scorer, loaded.score, loaded.row_of, names, context.threads, scorer.take_usage, task.frames, prepare)
 
 
-def each_on_failure(
-    work: Callable[[Sequence[FinishedClip]], None],
-    clips: Sequence[FinishedClip],
-    fail: Callable[[FinishedClip, str], None],
-) -> None:
-    """`work` on all clips, and if that raises, on each alone. An exception becomes the reason of its clip."""
-    before = [dict(clip.row) for clip in clips]
-    try:
-        work(clips)
-    except Exception as error:  # the boundary of one item, whatever it does to a model
-        for clip, row in zip(clips, before, strict=True):
-            clip.row = row
-        if len(clips) > 1:
-            for clip in clips:
-                each_on_failure(work, [clip], fail)
-        elif isinstance(error, CannotScore):
-            fail(clips[0], error.reason)
-        else:
-            fail(clips[0], f"internal_error: {type(error).__name__}: {error}")
+def _reason(error: Exception) -> str:
+    return error.reason if isinstance(error, CannotScore) else f"internal_error: {type(error).__name__}: {error}"
 
 
 # ----------------------------------------------------------------------------------------------------------------------

@@ -99,9 +99,8 @@ class ClipInput:
         row: the clip's columns so far, by their names in Parquet. A missing value is None or absent.
         luma: for a scorer with `needs_luma`, uncropped grey frames: `luma.frames` at 2 fps with about 512x288 pixels,
             and the consecutive `luma.run` at a quarter of that size.
-        source: what the built-in scorers of the source stage share. As a mapping it has the source video's `layout`
-            of bars and logos, and the clip's `continuity` if that is known. For custom scorers, which run later, it is
-            empty. Without it, built-in scorers see only the clip, and assume a constant frame rate.
+        source: what the built-in scorers of the source stage share, such as the clip's `continuity`. For custom
+            scorers, which run later, it is empty.
         crop: the part of the stored frame that `frames` show, as (left, top, width, height); None for all of it.
         audio: (channels, samples) from the clip's start, with full scale at 1; empty if the scorer asks for none.
         sample_rate: of `audio`, in Hz.

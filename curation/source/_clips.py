@@ -16,6 +16,7 @@ from curation.clips.cut import cut_clips
 from curation.clips.delivery import DISTINCT_FRAMES, MAX_LOSS, plan_delivery
 from curation.clips.plan import StoredClip
 from curation.clips.spans import Spans, disjoint
+from curation.cuts.continuity import continuity
 from curation.cuts.cut import Cut
 from curation.cuts.ranges import Range
 from curation.dataset.schema import CONTENT_ID
@@ -221,7 +222,7 @@ class SharedFrameScorers:
         """Give a clip its decoded luma frames, before it is scored. See `ClipFrames` for the arguments."""
         clip.luma = LumaFrames(*luma.frames())
         clip.rough = luma.key_frames() if self._settings.rough_key_frames else []
-        clip.source = ClipFrames(
+        shared = ClipFrames(
             *clip.luma,
             luma.timing(),
             dict(clip.row),
@@ -234,6 +235,9 @@ class SharedFrameScorers:
             after_s=after_s,
             is_cut_already=self._settings.detector == "off",
         )
+        clip.source = {"frames": shared}
+        if candidates is not None:  # without its repeated fields, a clip may have a candidate right at an end
+            clip.source |= {"continuity": continuity(candidates, -1, shared.count + 1)}
 
     def score(
         self,

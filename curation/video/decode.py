@@ -119,7 +119,7 @@ def decode(
             context.options = {**context.options, "skip_loop_filter": "all"}
         elif loop_filter == "references" and info.codec == "h264":
             context.options = {**context.options, "skip_loop_filter": "noref"}
-        watch = DamageWatch(info, numbers, stream.codec_context.extradata, set() if damaged is None else damaged)
+        watch = None if damaged is None else DamageWatch(info, numbers, stream.codec_context.extradata, damaged)
         yield from _feed(info, container, stream, context, ranges, levels, resume_at, bool(loop_filter), watch)
 
 
@@ -155,7 +155,7 @@ def _feed(
     levels: np.ndarray,
     resume_at: Callable[[], int] | None,
     loop_filter: bool,
-    watch: DamageWatch,
+    watch: DamageWatch | None,
 ) -> Iterator[tuple[int, VideoFrame]]:
     number_of = dict(zip(info.pts.tolist(), range(info.frames), strict=True))
     ranks = [*info.decode_rank.tolist(), info.frames]  # the last one: of `resume_at` where nothing more is wanted
@@ -172,7 +172,8 @@ def _feed(
             number = number_of.get(at) if at is not None else None
             if number is not None and number != given:  # else the second of two frames with one time
                 given = number
-                watch.decoded(number, frame)
+                if watch:
+                    watch.decoded(number, frame)
                 shown = cropped(frame)
                 yield number, shown if shown.is_corrupt else interpreted(shown, info.at_frame(number).color)
 
@@ -180,7 +181,7 @@ def _feed(
         frames = None
         with suppress(av.error.FFmpegError):  # a damaged packet; the decoder resumes at the next usable one
             frames = context.decode(_unfiltered(packet) if packet is not None and unfiltered else packet)
-        if packet is not None and number is not None and number != given:
+        if watch and packet is not None and number is not None and number != given:
             watch.sent(number, packet, is_skipped=bool(levels[number]), is_refused=frames is None)
         return frames or []
 
@@ -205,7 +206,7 @@ def _feed(
                 if number is None:
                     # Before the first frame there is what an edit list hides, its key frame for instance.
                     if active or start == 0 > at_rank:
-                        if not active:
+                        if watch and not active:
                             watch.hidden_packet_sent()
                         yield from numbered(sent(packet))
                     continue
@@ -216,7 +217,8 @@ def _feed(
                 if active and resume and at_rank < ranks[resume]:  # the first frame need not be the first decoded
                     if not left:
                         context.flush_buffers()
-                        watch.flushed(is_drained=False)
+                        if watch:
+                            watch.flushed(is_drained=False)
                     left = True
                 elif active:
                     left = False
@@ -228,7 +230,8 @@ def _feed(
             pass  # the container breaks off here: what was read before it stands
         yield from numbered(sent(None))
         context.flush_buffers()
-        watch.flushed(is_drained=True)
+        if watch:
+            watch.flushed(is_drained=True)
 
 
 def _unfiltered(packet: av.Packet) -> av.Packet:

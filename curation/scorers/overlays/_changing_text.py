@@ -26,6 +26,7 @@ _ALONE = 0.5  # of the jumping pixels lie in the changed line; a cut or a flash 
 _HIGHEST, _FLAT = 0.25, 1.5  # a changed word's height over the frame's, and its width over its height
 _MOST_READ = 3  # sudden changes of a clip
 _READ_FRAMES = 3  # on each side of a change; the nearest may show a pause between two captions
+_STROKES = 6  # mean levels between neighbouring pixels of a change; lines had 7.6 or more, and 2 of 3 others less
 _AROUND_PX = 16  # above and below a change
 _COVERED = 0.8  # of a change, by a known overlay
 _IN_LINE = 0.4  # of a change, by a line of text
@@ -75,6 +76,8 @@ class ChangingText:
         """Return the lines that fill much of a box, in the first of these frames that has any."""
         band = changed.grown(self.picture.width, _AROUND_PX).within(self.picture)
         for distance, frame in enumerate(frames[:_READ_FRAMES]):
+            if not _has_strokes(changed.of(frame)):
+                continue
             lines = [line.moved(band.left, band.top) for line in read_lines(band.of(frame), self.read_text)]
             if distance:  # text of the scene may have moved there meanwhile
                 lines = [line for line in lines if _is_level(line, changed)]
@@ -82,6 +85,11 @@ class ChangingText:
                 boxes = (line.grown(_MARGIN_PX, _MARGIN_PX) for line in lines if line.within(changed).area)
                 return [Overlay(box.within(self.picture), _PROBABILITY, (during,)) for box in boxes]
         return []
+
+
+def _has_strokes(image: Luma) -> bool:
+    """Return whether it may show letters, which takes a thousandth of the time of OCR."""
+    return bool(np.abs(np.diff(image.astype(np.int16))).mean() >= _STROKES)
 
 
 def _is_level(line: Box, changed: Box) -> bool:

@@ -3,7 +3,6 @@
 It finds faces of `HEIGHTS_PX`, and larger ones in the image at half the size, a quarter, and so on.
 """
 
-import functools
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -50,11 +49,8 @@ class FaceNetwork:
 
     def __init__(self, weights: Path = WEIGHTS) -> None:
         graph = Graph(weights, LAYERS)
-
-        def for_size(height: int, width: int) -> Any:
-            return compiled(graph.model((height, width, 1), lambda image: [forward(graph, image)]), threads=1)
-
-        self._compiled = functools.cache(for_size)
+        # For any size: each shape of video has several, and compiling for one takes as long as searching a clip.
+        self._compiled = compiled(graph.model((-1, -1, 1), lambda image: [forward(graph, image)]), threads=1)
 
     def find(self, frame: Luma) -> list[Face]:
         """The likeliest first."""
@@ -67,7 +63,7 @@ class FaceNetwork:
     def _candidates(self, image: Luma) -> Iterator[Face]:
         scale = 1
         while min(image.shape) >= USUAL_PX:
-            cells = self._compiled(*image.shape)([image[None, ..., None]])[0][0]
+            cells = self._compiled([image[None, ..., None]])[0][0]
             probabilities = 1 / (1 + np.exp(_RARITY - cells[0].clip(-20)))
             for row, column in np.argwhere(probabilities > _POSSIBLE):
                 centre = CELL_PX * (cells[1:3, row, column] + (column, row))

@@ -131,7 +131,7 @@ class Graph:
         self._layers, self._op = layers, openvino().opset13
 
     def model(self, shape: tuple[int, int, int], outputs: Callable[[Any], list[Any]]) -> Any:
-        """For one 8-bit image of this height, width and number of planes."""
+        """For one 8-bit image of this height, width and number of planes. -1 stands for any."""
         op = self._op
         planes = op.parameter([1, *shape], np.uint8)
         centred = op.convert(planes, np.float32) - op.constant(np.float32(INPUT_ZERO))

@@ -14,6 +14,7 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from curation.scorers.frames import ClipFrames, frames_of
 from curation.scorers.motion import coarse_flow
 from curation.scorers.motion.scorer import Motion
 from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, LumaFrames
@@ -44,7 +45,8 @@ def real_clips(folder: Path, part: str) -> Iterator[ClipInput]:
                 frames.prefetch(grid, [], None)
             used, small = frames.small(grid)
             times_s = (used - info.pts[shown[0]]) * float(info.time_base)
-            yield ClipInput(small, times_s, b"", {}, LumaFrames(*luma.frames()), {"timing": luma.timing()})
+            shared = ClipFrames(*luma.frames(), luma.timing(), {}, b"")
+            yield ClipInput(small, times_s, b"", {}, LumaFrames(shared.sampled, shared.run), {"frames": shared})
 
 
 def rendered_clip(shot: Shot) -> ClipInput:
@@ -59,7 +61,7 @@ def through_every_frame(clip: ClipInput) -> float:
     frames = coarse_flow.grey_frames(clip.luma.run, coarse_flow.FLOW_SHORT_SIDE_PX)
     pixels = np.dstack(np.indices(frames[0].shape, np.float32)[::-1])
     fields = []
-    for first, last in pairwise(clip.source["timing"].numbers):
+    for first, last in pairwise(frames_of(clip).timing.numbers):
         places = pixels.copy()
         for pair in pairwise(frames[first : last + 1]):
             flow = coarse_flow.farneback(*pair)

@@ -28,7 +28,8 @@ class Scorers:
                 its_models = {each.role: models[each.role] for each in columns if each.role}
                 loaded = Loaded(scorer, columns, Context(models=its_models))
                 names = {each.column: models[each.role].name if each.role else scorer.model(each) for each in columns}
-                self._runners.append(Runner(loaded.scorer, loaded, names, take_usage=loaded.scorer.take_usage))
+                usage = loaded.scorer.take_usage
+                self._runners.append(Runner(loaded.scorer, loaded.score, loaded.row_of, names, take_usage=usage))
         self.models = {column: name for runner in self._runners for column, name in runner.models.items()}
 
     def run(self, clips: Sequence[FinishedClip]) -> None:

@@ -2,6 +2,7 @@
 
 import importlib
 import pkgutil
+import traceback
 
 import pytest
 
@@ -78,10 +79,11 @@ def test_a_scorer_of_luma_works_without_the_source(scorer, scored):
         assert clip.row.get(column.column) is not None, clip.row.get(f"{column.column}_error")
 
 
-def test_the_shared_frames_are_still_a_mapping(monkeypatch, film):
+def test_a_scorer_gets_the_shared_frames_through_two_wrappers(monkeypatch, film):
     seen = []
-    monkeypatch.setattr(Playback, "_score", lambda self, clip: seen.append(dict(clip.source)))
+    monkeypatch.setattr(Playback, "score", lambda self, clips: seen.append((*clips, traceback.extract_stack())))
     list(SourceStage(SourceSettings(min_s=1.0)).run(film))
-    (source,) = seen
-    assert source["continuity"] > 0.9
-    assert source["layout"].picture.area > 0
+    ((clip, stack),) = seen
+    assert clip.source["continuity"] > 0.9
+    assert clip.source["frames"].layout.picture.area > 0
+    assert [call.name for call in stack if "/curation/scoring/" in call.filename] == ["run", "map"]

@@ -1,13 +1,14 @@
 """Decorated frames, captions that come word by word, and a phone's floating button stay out of a clip."""
 
 import subprocess
+from dataclasses import replace
 
 import cv2
 import numpy as np
 import pytest
 
 from curation.dataset.segment import Segment
-from curation.scorers.overlays._changing_text import ChangingText
+from curation.scorers.overlays._changing_text import ChangingText, _changes
 from curation.scorers.overlays._phone import floating_button, home_bar
 from curation.scorers.overlays._repair import Overlay, Timeline
 from curation.scorers.overlays.bars import Box, inside_bars
@@ -94,6 +95,16 @@ def test_neither_a_sign_in_the_scene_nor_a_light_that_comes_on_is_a_caption():
     WORD.of(frames[20:])[:] = 250
     search, run = search_in(frames)
     assert not search.at_sudden_changes(run, known=[])
+
+
+def test_a_change_without_strokes_is_not_read():
+    frames = np.full((50, FRAME.height, FRAME.width), 90, np.uint8)
+    WORD.of(frames[20:])[:] = 190
+    search, run = search_in(frames)
+    assert list(_changes(run, frames.shape[1:]))
+    read = []
+    assert not replace(search, read_text=lambda image: read.append(image) or []).at_sudden_changes(run, known=[])
+    assert not read
 
 
 def with_disc(frames, centre, blur_px=0.5):

@@ -47,6 +47,11 @@ def scorer(job: Any) -> Any:
     return load_task(task, Context(), {})
 
 
+def row_of(loaded: Any, clip: ClipInput) -> dict[str, Any]:
+    (result,) = loaded.score([clip])
+    return loaded.row_of(result)
+
+
 @pytest.fixture(scope="module")
 def clip() -> ClipInput:
     frames = film_frames("bikes.mp4", 20)
@@ -63,7 +68,7 @@ def test_captions_fields_and_questions_share_one_request(server, clip) -> None:
         return reply
 
     server.answer = answer
-    (row,) = scorer(spec(server.url, concepts={"wet": {"ask": "Is the road wet?"}}))([clip])
+    row = row_of(scorer(spec(server.url, concepts={"wet": {"ask": "Is the road wet?"}})), clip)
     assert (row["style"], row["weather"], row["wet"]) == ("real footage", "light rain", pytest.approx(0.25))
     assert (row["caption_short"], row["caption_long"]) == ("The caption_short of a dog.", "The caption_long of a dog.")
     (body,) = server.asked
@@ -79,7 +84,7 @@ def test_an_invalid_value_and_a_caption_that_is_cut_off_cost_nothing_else(server
         '```json\n{"style": "oil", "weather": "Sunny.", "caption_short": "A \\"dog\\" runs far.", "caption_long": "A d'
     )
     server.answer = lambda body: said(text, "length") if "response_format" in body else said("OK")
-    (row,) = scorer(spec(server.url))([clip])
+    row = row_of(scorer(spec(server.url)), clip)
     assert (row["style_error"], "style" in row, row["weather"]) == ("invalid_answer: “oil”", False, "sunny")
     assert (row["caption_short"], row["caption_short_flaw"]) == ('A "dog" runs far.', None)
     assert (row["caption_long_error"], row["caption_long_flaw"]) == ("flawed_caption: cut_off: “A d”", "cut_off")
@@ -95,7 +100,7 @@ def test_a_server_without_schemas_is_asked_without_and_what_it_leaves_out_is_ask
         return said("sunny" if "weather" in prompt else "A dog runs.")
 
     server.answer, loaded = answer, scorer(spec(server.url))
-    for (row,) in (loaded([clip]), loaded([clip])):
+    for row in (row_of(loaded, clip), row_of(loaded, clip)):
         found = [row[key] for key in ("style", "weather", "caption_short", "caption_long")]
         assert found == ["animation", "sunny", "A dog runs.", "A dog runs far."]
     assert sum("response_format" in body for body in server.asked) == 1
@@ -106,7 +111,7 @@ def test_a_prepared_clip_is_asked_about_before_it_is_scored_and_only_once(server
     prepared = loaded.scorer.prepare_input(clip)
     while not server.asked:
         time.sleep(0.01)
-    assert loaded([prepared])[0]["weather"] == "sunny"
+    assert row_of(loaded, prepared)["weather"] == "sunny"
     assert (len(server.asked), loaded.scorer.take_usage()["caption_tokens_out"]) == (1, 3)
 
 
