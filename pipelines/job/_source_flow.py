@@ -10,10 +10,12 @@ from typing import Any
 
 import pyarrow as pa
 
+from curation.fetch.member import member_of
 from curation.source import failed_row
 from pipelines.inputs.survey import Pending
 from pipelines.job.execution.executor import Event
 from pipelines.job.execution.work import why_failed
+from pipelines.job.execution.workplace import FEW_SOURCES
 from pipelines.job.status.live import Progress
 from pipelines.job.status.metrics import Metrics
 from pipelines.spec.sections import Resources
@@ -21,6 +23,8 @@ from pipelines.store.commit import Collector
 
 Row = dict[str, Any]
 Items = Iterator[tuple[str, pa.Table]]
+
+_LARGE_BYTES = 4 << 20  # a smaller video is over in seconds
 
 
 class SourceFlow:
@@ -32,6 +36,8 @@ class SourceFlow:
         self._clips: Counter[str] = Counter()  # of the running sources, as far as they are counted
 
     def items(self, sources: Iterable[Pending]) -> Items:
+        if 0 < self._progress.later <= FEW_SOURCES:  # else a large video could be left to one core at the end
+            sources = sorted(sources, key=_urgency, reverse=True)
         for source in sources:
             self._running[source.uri], self._progress.waiting[source.uri] = source, None
             self._progress.later -= 1
@@ -72,6 +78,12 @@ class SourceFlow:
             return None
         row = failed_row(uri, kind, why_failed(kind, resources, "this source"))
         return collector.report(uri, row | host | {"size_bytes": source.size, "file_version": source.version}, 0)
+
+
+def _urgency(source: Pending) -> int:
+    """Return a large video's size. Others keep their order, in which an archive is read fastest."""
+    size = source.size or 0
+    return size if size >= _LARGE_BYTES and member_of(source.uri) is None else 0
 
 
 def count(progress: Progress, source: Pending, duration_s: float | None, status: str) -> None:
