@@ -22,6 +22,13 @@ from typing import Any
 from curation.dataset.structured_log import VARIABLE as LOG
 
 _LAST_LINES, _LAST_BYTES = 5, 1000
+_ENVIRONMENT = {
+    # OpenMP's threads otherwise spin while they wait, which on a busy machine costs more than their work.
+    "OMP_WAIT_POLICY": "PASSIVE",
+    # glibc otherwise returns the memory of each frame to the system, and faults it in again for the next one.
+    "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
+    "MALLOC_TRIM_THRESHOLD_": str(64 << 20),
+}
 
 
 class CannotStart(Exception):
@@ -42,8 +49,7 @@ class _Process:
         self.search_path = list(map(str, sys.path))
         start = f"import sys; sys.path[:] = {self.search_path!r}; from workers.child import main; main()"
         self.stderr = tempfile.TemporaryFile()  # noqa: SIM115  # `Child.end` closes it
-        # OpenMP's threads otherwise spin while they wait, which on a busy machine costs more than their work.
-        environment = {"OMP_WAIT_POLICY": "PASSIVE", **os.environ}
+        environment = _ENVIRONMENT | dict(os.environ)
         with theirs:
             self.popen = subprocess.Popen(
                 [sys.executable, "-c", start, str(theirs.fileno()), *modules],
