@@ -20,7 +20,7 @@ from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import columns_of
 from curation.url_secrets import without_passwords
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.tables.change import Change, Complete, FileContents, new_values, unchanged
 from pipelines.catalog.tables.read import read_batches
 from pipelines.catalog.tables.spill import insert, spilling
@@ -51,7 +51,8 @@ def update_clips(dataset: Dataset, gates: Collection[str], changed: Changed) -> 
     The others are left alone: their spans have changed, a column that a gate reads, or a declaration.
     """
     take_in(dataset)  # scores that a killed run has left may be of the former captions
-    compact(dataset)  # so that all clips of a video are in one file
+    if not all(map(is_compacted, dataset.part_files("clips"))):
+        compact(dataset)  # so that all clips of a video are in one file
     sources = _with_same_spans(dataset, changed)
     given_fields = schema_of(changed.types)
     fields = [CLIPS.field(CAPTION), CLIPS.field(f"{CAPTION}_model"), *given_fields]

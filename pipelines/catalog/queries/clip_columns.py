@@ -71,11 +71,12 @@ def table(snapshot: Snapshot, places: np.ndarray, wanted: Sequence[str]) -> pa.T
 
 def delivered_table(snapshot: Snapshot, places: np.ndarray, wanted: Sequence[str], limit: float | None) -> pa.Table:
     """`table` of the clips as they are delivered under a crop limit."""
-    found = table(snapshot, places, wanted)
     changing = [name for name in dict.fromkeys(wanted) if name in _DELIVERED]
-    if not changing or not len(found):
-        return found
-    planned_from = table(snapshot, places, list(dict.fromkeys([*delivery.COLUMNS, *_DELIVERED, "time_base", "scan"])))
+    if not changing or not len(places):
+        return table(snapshot, places, wanted)
+    planning = list(dict.fromkeys([*delivery.COLUMNS, *_DELIVERED, "time_base", "scan"]))
+    stored = table(snapshot, places, list(dict.fromkeys([*wanted, *planning])))
+    found, planned_from = stored.select(list(wanted)), stored.select(planning)
     boxes = delivery.boxes({name: floats(planned_from[name]) for name in (*delivery.BOX_COLUMNS, *MANUAL_CROP)}, limit)
     differs = _may_differ(planned_from, boxes, limit)
     schema = planned_from.select(changing).schema
