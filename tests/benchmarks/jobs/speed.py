@@ -5,7 +5,7 @@ r"""The whole job, by default and with `--preset clean`, against a bare decode a
 For the videos of docs/results.md, and against the checkout of an earlier release:
 
     python -m tests.networks.videos tests/benchmarks/lists/speed_videos.json FOLDER --part test
-    python -m tests.benchmarks.jobs.speed FOLDER --release CHECKOUT --only clean exact --python /path/to/v2d/bin/python
+    python -m tests.benchmarks.jobs.speed FOLDER --excerpt 30 70 --release CHECKOUT --python /path/to/v2d/bin/python
 
 `--release` or `--datasets` adds a table of the datasets of `--preset clean`:
 their bytes, and what `shard_quality` measures.
@@ -80,6 +80,7 @@ def main() -> None:
     parser.add_argument("--release", type=Path, metavar="CHECKOUT", help="also run its --preset clean")
     parser.add_argument("--datasets", action="store_true", help="also compare the datasets of --preset clean")
     parser.add_argument("--only", nargs="+", metavar="WORD", help="only the rows whose names have one of these")
+    parser.add_argument("--excerpt", nargs=2, type=float, metavar="S", help="only this start and end of each video")
     options = parser.parse_args()
     judged = bool(options.release or options.datasets)
     jobs: dict[str, Callable[[Path], Run]] = {
@@ -100,7 +101,25 @@ def main() -> None:
         jobs = {name: job for name, job in jobs.items() if name.endswith(("work", "keyframe_adjusted"))}
     if options.only:
         jobs = {name: job for name, job in jobs.items() if any(word in name for word in options.only)}
-    folder = options.folder.absolute()
+    with tempfile.TemporaryDirectory() as excerpts:
+        if options.excerpt:
+            _copy_excerpts(options.folder, Path(excerpts), *options.excerpt)
+        _compare(jobs, Path(excerpts) if options.excerpt else options.folder.absolute())
+
+
+def _copy_excerpts(videos: Path, folder: Path, start_s: float, end_s: float) -> None:
+    """Copy the packets of each video from the first keyframe after the start."""
+    for video in videos.iterdir():
+        path = folder / video.name.replace(".m4s", ".mp4")
+        with av.open(video) as source:  # so that the audio does not start earlier
+            first_s = (source.start_time or 0) / av.time_base
+            keys = (packet for packet in source.demux(video=0) if packet.is_keyframe)
+            key_s = next(at for packet in keys if (at := packet.dts * packet.time_base - first_s) >= start_s)
+        part = ["-ss", str(key_s - 0.01), "-to", str(end_s), "-c", "copy", "-avoid_negative_ts", "make_zero"]
+        subprocess.run(["ffmpeg", "-nostdin", "-v", "error", "-i", video, *part, path], check=True)
+
+
+def _compare(jobs: dict[str, Callable[[Path], Run]], folder: Path) -> None:
     decode = of_decoding(sorted(folder.iterdir()))
     print(f"one single-threaded decode: {decode.wall_s:.1f} s by the clock, {decode.cpu_s:.1f} s of CPU time")
     runs: dict[str, Run] = {}
@@ -112,7 +131,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as tiny:
         make_film(Path(tiny) / "tiny.mp4", [Shot("bunny", 75)], [], size=(128, 72), gop=12)
         print_table(_HEADER, (measured_row(name, Path(tiny)) for name in jobs))
-    if judged:
+    if any(run.dataset for run in runs.values()):
         print()
         print_table(_DATASET_HEADER, ([name, *run.dataset] for name, run in runs.items() if run.dataset))
 
