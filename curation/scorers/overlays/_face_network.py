@@ -12,7 +12,7 @@ import numpy as np
 
 from curation.scorers.overlays._network import CELL_PX, Graph, Layer, Operations
 from curation.scorers.overlays.bars import Box, Luma
-from curation.scoring.openvino_cpu import compiled
+from curation.scoring.openvino_cpu import compiled, openvino
 
 WEIGHTS = Path(__file__).with_name("faces.npz")
 HEIGHTS_PX = 22, 52
@@ -50,7 +50,8 @@ class FaceNetwork:
     def __init__(self, weights: Path = WEIGHTS) -> None:
         graph = Graph(weights, LAYERS)
         # For any size: each shape of video has several, and compiling for one takes as long as searching a clip.
-        self._compiled = compiled(graph.model((-1, -1, 1), lambda image: [forward(graph, image)]), threads=1)
+        image = openvino().opset13.parameter([1, 1, -1, -1], np.uint8)
+        self._compiled = compiled(openvino().Model([forward(graph, graph.centred(image))], [image]), threads=1)
 
     def find(self, frame: Luma) -> list[Face]:
         """The likeliest first."""
@@ -63,7 +64,7 @@ class FaceNetwork:
     def _candidates(self, image: Luma) -> Iterator[Face]:
         scale = 1
         while min(image.shape) >= USUAL_PX:
-            cells = self._compiled([image[None, ..., None]])[0][0]
+            cells = self._compiled([image[None, None]])[0][0]
             probabilities = 1 / (1 + np.exp(_RARITY - cells[0].clip(-20)))
             for row, column in np.argwhere(probabilities > _POSSIBLE):
                 centre = CELL_PX * (cells[1:3, row, column] + (column, row))

@@ -4,7 +4,7 @@
 """
 
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
@@ -110,8 +110,10 @@ class Network:
         def for_size(height: int, width: int) -> Any:
             op = openvino().opset13
             place = op.constant(places(height, width))
-            model = graph.model((height, width, PLANES), lambda x: [op.sigmoid(y) for y in forward(graph, x, place)])
-            return compiled(model, threads=1)
+            planes = op.parameter([1, height, width, PLANES], np.uint8)
+            # Transposed last, where it costs nothing: the convolutions keep their channels innermost.
+            outputs = forward(graph, op.transpose(graph.centred(planes), [0, 3, 1, 2]), place)
+            return compiled(openvino().Model([op.sigmoid(each) for each in outputs], [planes]), threads=1)
 
         self._compiled = functools.cache(for_size)
 
@@ -130,13 +132,9 @@ class Graph:
             self._weights = {name: stored[name].astype(np.float32) for name in stored}
         self._layers, self._op = layers, openvino().opset13
 
-    def model(self, shape: tuple[int, int, int], outputs: Callable[[Any], list[Any]]) -> Any:
-        """For one 8-bit image of this height, width and number of planes. -1 stands for any."""
-        op = self._op
-        planes = op.parameter([1, *shape], np.uint8)
-        centred = op.convert(planes, np.float32) - op.constant(np.float32(INPUT_ZERO))
-        # Transposed last, where it costs nothing: the convolutions keep their channels innermost.
-        return openvino().Model(outputs(op.transpose(centred, [0, 3, 1, 2])), [planes])
+    def centred(self, image: Any) -> Any:
+        """Return an 8-bit input as floats around zero."""
+        return self._op.convert(image, np.float32) - self._op.constant(np.float32(INPUT_ZERO))
 
     def layer(self, name: str, x: Any) -> Any:
         """See `Operations`."""

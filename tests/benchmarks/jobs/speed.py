@@ -7,7 +7,7 @@ For the videos of docs/results.md, and against the checkout of an earlier releas
     python -m tests.networks.videos tests/benchmarks/lists/speed_videos.json FOLDER --part test
     python -m tests.benchmarks.jobs.speed FOLDER --excerpt 30 70 --release CHECKOUT --python /path/to/v2d/bin/python
 
-`--release` or `--datasets` adds a table of the datasets of `--preset clean`:
+`--datasets` adds a table of the datasets of `--preset clean`:
 their bytes, and what `shard_quality` measures.
 
 Data-Juicer cuts and measures motion as in `clean_peer`, which says how to install it, with one process for each CPU.
@@ -82,7 +82,7 @@ def main() -> None:
     parser.add_argument("--only", nargs="+", metavar="WORD", help="only the rows whose names have one of these")
     parser.add_argument("--excerpt", nargs=2, type=float, metavar="S", help="only this start and end of each video")
     options = parser.parse_args()
-    judged = bool(options.release or options.datasets)
+    judged = options.datasets
     jobs: dict[str, Callable[[Path], Run]] = {
         "clipmill curate --preset none": partial(_ours, options=[_NO_PRESET]),
         "clipmill curate --preset clean": partial(_ours, options=_CLEAN, judged=judged),
@@ -92,7 +92,7 @@ def main() -> None:
         ),
     }
     if options.release:
-        jobs["the release, --preset clean"] = partial(_ours, options=_CLEAN, checkout=options.release, judged=True)
+        jobs["the release, --preset clean"] = partial(_ours, options=_CLEAN, checkout=options.release, judged=judged)
     for precision in ("keyframe_adjusted", "exact") if options.python else ():
         jobs[f"video2dataset, {precision}"] = partial(_peer, python=options.python, precision=precision)
     if options.data_juicer:
