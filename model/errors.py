@@ -19,3 +19,8 @@ class SamplingError(RuntimeError):
 
 class EvaluationError(Exception):
     """Something cannot be evaluated; the message names the file and says what to do."""
+
+
+def first_line(error: BaseException) -> str:
+    """Return an error's kind and message, without the stack with which torch's own go on."""
+    return f"{type(error).__name__}: {error}".strip().splitlines()[0]

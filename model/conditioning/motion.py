@@ -4,16 +4,16 @@ SVD was trained with motion buckets computed from optical flow, but the map was 
 "127" meant. Here the map is data: increasing knots, straight lines between them, constant outside. It travels in
 `clipmill.json`, so the bucket asked for when sampling means what it meant in training.
 
-`MotionBuckets.fit` puts the knots at quantiles of a data set's scores: bucket 127 is then the median clip, and every
-bucket is as common as every other. Without a data set, DEFAULT is used.
+`MotionBuckets.of_quantiles` puts the knots at quantiles of a data set's scores: bucket 127 is then the median clip, and
+every bucket is as common as every other. Without a data set, DEFAULT is used.
 
 If the shards have no differing scores, the curve follows `255 ln(1 + s/0.05) / ln(81)`. That gives 36 for the paper's
 static example (0.043), 127 for 0.4, and 255 for 4 or more.
 """
 
 import math
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any
 
 BUCKETS = 256
@@ -60,33 +60,14 @@ class MotionBuckets:
         return round(_interpolate(score, self.scores, self.buckets))
 
     @classmethod
-    def fit(
-        cls,
-        scores: Iterable[float],
-        *,
-        knots: int = 33,
-        score: str = "motion.coarse",
-        unit: str = "px of the 16-px field per 0.5 s",
-    ) -> "MotionBuckets":
-        """Knots at equally spaced quantiles: every bucket gets about the same number of clips.
+    def of_quantiles(cls, count: int, quantiles: Sequence[float]) -> "MotionBuckets":
+        """Knots at the equally spaced quantiles of `count` scores: every bucket gets about the same number of clips.
 
-        Scores that are not finite are left out. Ties are merged, so a data set with many still clips stays monotone.
+        Ties are merged, so a data set with many still clips stays monotone.
 
         Raises:
             ValueError: fewer than two different finite scores.
         """
-        values = sorted(value for value in map(float, scores) if math.isfinite(value))
-        quantiles = []
-        for i in range(knots if values else 0):
-            at = i / (knots - 1) * (len(values) - 1)
-            low = int(at)
-            high = min(low + 1, len(values) - 1)
-            quantiles.append(values[low] + (at - low) * (values[high] - values[low]))
-        return replace(cls.of_quantiles(len(values), quantiles), score=score, unit=unit)
-
-    @classmethod
-    def of_quantiles(cls, count: int, quantiles: Sequence[float]) -> "MotionBuckets":
-        """`fit`, given the equally spaced quantiles of `count` scores."""
         pairs: dict[float, list[float]] = {}
         for i, value in enumerate(quantiles):
             pairs.setdefault(value, []).append(i / (len(quantiles) - 1) * (BUCKETS - 1))

@@ -160,14 +160,14 @@ class Clips:
             return selected.crop_limit(snapshot)
 
     def __len__(self) -> int:
-        with self.current() as (snapshot, selected):
-            return len(selected.clips_in(snapshot))
+        with self.current() as (_, selected):
+            return len(selected.clips)
 
     def __repr__(self) -> str:
         with self.current() as (snapshot, selected):
-            scores, clips = snapshot, selected.clips_in(snapshot)
-            seconds = delivered_s(scores, clips.clips, selected.crop_limit(snapshot))
-        return f"<Clips of {self.path}: {len(clips)} of {scores.clips}, {formatting.clock(seconds)}>"
+            clips = selected.clips
+            seconds = delivered_s(snapshot, clips.clips, selected.crop_limit(snapshot))
+        return f"<Clips of {self.path}: {len(clips)} of {snapshot.clips}, {formatting.clock(seconds)}>"
 
     # --- reading ---
 
@@ -175,7 +175,7 @@ class Clips:
         """The clips that it has at the start, so that a loop may drop, tag or correct them."""
         with self.current() as (snapshot, selected):
             limit = selected.crop_limit(snapshot)
-        for places in selected.clips_in(snapshot).batches(_CLIPS_AT_ONCE):
+        for places in selected.clips.batches(_CLIPS_AT_ONCE):
             if snapshot.is_replaced():
                 raise RuntimeError(f"{self.path} changed during iteration")
             yield from self._clips(snapshot, places, limit, selected.rules)
@@ -190,7 +190,7 @@ class Clips:
     def __getitem__(self, key: slice) -> Self: ...
     def __getitem__(self, key: int | str | slice) -> Clip | Self:
         with self.current() as (snapshot, selected):
-            clips = selected.clips_in(snapshot)
+            clips = selected.clips
             positions = range(len(clips))
             if isinstance(key, slice):  # by id: after a clip before it is dropped, a position means another clip
                 return self._then(selection.Only(_ids(snapshot, clips.at(positions[key]))))
@@ -216,7 +216,7 @@ class Clips:
         """
         with self.current() as (snapshot, selected):
             read = selected.reader(snapshot, columns, stored)
-        return read(selected.places)
+        return read(selected.clips.places)
 
     def to_pandas(self, columns: Sequence[str] | None = None, *, stored: bool = False) -> pd.DataFrame:
         """`to_arrow` as a pandas DataFrame. Integers that floats would round get the type `Int64` beside nulls."""
@@ -232,7 +232,7 @@ class Clips:
         if not self._steps:
             return self.catalog.now().connect()
         with self.current() as (snapshot, selected):
-            return snapshot.connect(selected.places)
+            return snapshot.connect(selected.clips.places)
 
     # --- selecting ---
 
@@ -315,14 +315,14 @@ class Clips:
         with following(), self.catalog.lock, transaction(self.dataset), self.current() as (snapshot, selected):
             write_decision(self.dataset, self.catalog.now(), selection.rules_for(snapshot, selected), name)
             saved = type(self)(self.catalog).decision(name)
-            if selected.clips_in(snapshot).is_ascending:
+            if selected.clips.is_ascending:
                 return saved
-            return saved._then(selection.First(_ids(snapshot, selected.places)))
+            return saved._then(selection.First(_ids(snapshot, selected.clips.places)))
 
     def as_decision(self) -> Self:
         """These clips as a saved decision, with a `record`. If they are none, `selection-HASH` is saved now."""
         with self.current() as (snapshot, selected):
-            if selected.record and selected.record["clips"]["kept"] == len(selected.clips_in(snapshot)):
+            if selected.record and selected.record["clips"]["kept"] == len(selected.clips):
                 return self
             return self.save(selection.name_for(snapshot, selected))
 
@@ -405,7 +405,7 @@ class Clips:
         for number, step in enumerate(steps):
             if isinstance(step, selection.Where) and step.query.search:
                 with Clips(self.catalog, steps[: number + 1]).current() as (snapshot, found):
-                    steps[number] = selection.Only(_ids(snapshot, found.places))
+                    steps[number] = selection.Only(_ids(snapshot, found.clips.places))
         self._steps = tuple(steps)
 
     def set_captions(self, captions: Mapping[str, str | None]) -> int:
@@ -466,12 +466,12 @@ class Clips:
         """The clips that an edit goes to. An edit can take them out of the selection, or bring others in; the next
         one still goes to the same clips, so that `bad.drop(); bad.tag("bad")` tags those that were dropped."""
         with following(), self.catalog.lock, transaction(self.dataset), self.current() as (snapshot, selected):
-            clips, last = selected.clips_in(snapshot), self._edited
+            clips, last = selected.clips, self._edited
             if last and last.tables == snapshot.files and last.clips_after.is_same(clips.clips):
                 clips = last.clips
             yield snapshot, clips.places
-            with self.current() as (now, after):
-                self._edited = _Edited(snapshot.files, clips, after.clips_in(now).clips)
+            with self.current() as (_, after):
+                self._edited = _Edited(snapshot.files, clips, after.clips.clips)
 
     # --- new columns ---
 

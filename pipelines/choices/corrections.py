@@ -265,8 +265,7 @@ def _check_no_overlap(footages: Mapping[str, str | None]) -> None:
 def _row(snapshot: Snapshot, clip_id: str) -> Row:
     if snapshot.edits.value(FOOTAGE, clip_id) == JOINED:
         raise DatasetError(f"clip {clip_id} was joined to the one before it, whose id it has now, or trimmed away")
-    scores = snapshot
-    return scores.rows(places_of(scores, [clip_id]).tolist(), embeddings=False)[0]
+    return snapshot.rows(places_of(snapshot, [clip_id]).tolist(), embeddings=False)[0]
 
 
 def _footage(snapshot: Snapshot, row: Row) -> tuple[Footage, list[float]]:

@@ -87,12 +87,12 @@ def _select(path: str, decision: str | None = None, **asked: Any) -> _Selection:
     is_judged = bool(decision or name in everything.decisions or asked.get("verdict"))
     clips = Clips(everything.catalog, [Where(listing.Query(**asked), name if is_judged else None)])
     with clips.current() as (snapshot, selected):
-        scores, found = snapshot, selected.answer
+        found = selected.answer
     assert found is not None
-    bounds = bounds_of(scores, read_decision(clips.dataset, name)) if is_judged else []
+    bounds = bounds_of(snapshot, read_decision(clips.dataset, name)) if is_judged else []
     for note in [*found.notes, *[f"search cut-off: {found.cutoff}"] * (found.cutoff is not None)]:
         click.echo(note, err=True)
-    return _Selection(clips.dataset, scores, snapshot.edits, name, bounds, found)
+    return _Selection(clips.dataset, snapshot, snapshot.edits, name, bounds, found)
 
 
 def _query_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -333,8 +333,7 @@ def _transcript(dataset: str, clip_id: str, text: str) -> None:
 
 def _set_text(dataset: str, field: str, clip_id: str, text: str) -> None:
     snapshot = clips_of(dataset).catalog.now()
-    scores = snapshot
-    originals = listing.originals(scores, places_of(scores, [clip_id]), field)
+    originals = listing.originals(snapshot, places_of(snapshot, [clip_id]), field)
     _report(manual_edits.set_texts(snapshot.edits, field, {clip_id: text}, originals))
 
 

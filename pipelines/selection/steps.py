@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, ClassVar, Protocol
+from typing import Any, ClassVar, NamedTuple, Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -35,31 +35,13 @@ from pipelines.selection import listing
 _TABLE_ROWS = 1 << 17  # of one of `tables`: a file's
 
 
-class Selected:
+class Selected(NamedTuple):
     """What a recipe gives on one snapshot."""
 
+    clips: ClipList
     rules: Rules  # what selects them, as far as one set of rules can say it
-    record: dict[str, Any] | None  # of the saved decision whose clips they are
-    answer: listing.Answer | None  # of the last step, if that is a query
-
-    def __init__(
-        self,
-        places: ClipList | np.ndarray,
-        rules: Rules,
-        record: dict[str, Any] | None = None,
-        answer: listing.Answer | None = None,
-    ) -> None:
-        """`places`: the clips in the selection's order."""
-        self._clips, self.rules, self.record, self.answer = places, rules, record, answer
-
-    def clips_in(self, snapshot: Snapshot) -> ClipList:
-        """Return its clips, given the snapshot that it was made on."""
-        return ClipList.of(snapshot, self._clips)
-
-    @property
-    def places(self) -> np.ndarray:
-        """The places of all its clips, which take 8 bytes each."""
-        return self._clips.places if isinstance(self._clips, ClipList) else self._clips
+    record: dict[str, Any] | None = None  # of the saved decision whose clips they are
+    answer: listing.Answer | None = None  # of the last step, if that is a query
 
     def crop_limit(self, snapshot: Snapshot) -> float | None:
         """Return the largest `crop_loss` with which its clips are cropped; None without `crop: auto`."""
@@ -81,7 +63,7 @@ class Selected:
 
     def tables(self, snapshot: Snapshot, columns: Sequence[str] | None, stored: bool) -> Iterator[pa.Table]:
         """Return these columns of its clips, one table after the other. Raises KeyError."""
-        return map(self.reader(snapshot, columns, stored), self.clips_in(snapshot).batches(_TABLE_ROWS))
+        return map(self.reader(snapshot, columns, stored), self.clips.batches(_TABLE_ROWS))
 
 
 class Step(Protocol):
@@ -104,10 +86,10 @@ class Filter:
     reads: ClassVar[tuple[str, ...]] = ("sets", "edits")
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        scores, clips = snapshot, before.clips_in(snapshot)
-        within = clips.clips if len(clips) < scores.clips else None
-        bounds = resolve(scores, self._after(before.rules), within=within)
-        clips = clips.among(judge(scores, bounds).kept)
+        clips = before.clips
+        within = clips.clips if len(clips) < snapshot.clips else None
+        bounds = resolve(snapshot, self._after(before.rules), within=within)
+        clips = clips.among(judge(snapshot, bounds).kept)
         fixed = [replace(b.rule, min=b.low, max=b.high, drop_lowest=None, drop_highest=None) for b in bounds]
         added = ([bound.rule for bound in bounds] if within is None else fixed)[: len(self.rules.rules)]
         merged = {rule.score: rule for rule in (*before.rules.rules, *added)}
@@ -131,12 +113,11 @@ class Decision:
     reads: ClassVar[tuple[str, ...]] = ("decisions",)
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        scores = snapshot
         record, saved = record_and_parts(snapshot.dataset, self.name)
-        kept = kept_clips(scores, saved)
-        clips = before.clips_in(snapshot).among(kept)
+        kept = kept_clips(snapshot, saved)
+        clips = before.clips.among(kept)
         is_whole = len(clips) == len(kept)
-        return Selected(clips, parse_rules(record, scores=scores.filterable), record if is_whole else None)
+        return Selected(clips, parse_rules(record, scores=snapshot.filterable), record if is_whole else None)
 
 
 @dataclass(frozen=True)
@@ -155,7 +136,7 @@ class Split:
             raise ValueError('no splits here; add them with .filter({"validation_split": {"fraction": "5%"}})')
         others = replace(rules, rules=tuple(rule for rule in rules.rules if rule.score != SPLIT))
         validation = clips_where(snapshot, held_out, fraction, step="splitting")
-        return Selected(before.clips_in(snapshot).among(validation if self.name == VALIDATION else ~validation), others)
+        return Selected(before.clips.among(validation if self.name == VALIDATION else ~validation), others)
 
 
 @dataclass(frozen=True)
@@ -167,7 +148,7 @@ class Where:
     reads: ClassVar[tuple[str, ...]] = ("decisions", "sets", "edits")
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        scores, edits, clips = snapshot, snapshot.edits.refresh(), before.clips_in(snapshot)
+        scores, edits, clips = snapshot, snapshot.edits.refresh(), before.clips
         bounds = bounds_of(scores, read_decision(snapshot.dataset, self.decision)) if self.decision else []
         search = finder_of(snapshot).matches
         answer = listing.answer(scores, edits, bounds, self.query, search, before.rules.crop, clips.clips)
@@ -184,7 +165,7 @@ class Sort:
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
         key = listing.sort_key(snapshot, snapshot.edits.refresh(), self.column, before.rules.crop)
-        return Selected(before.clips_in(snapshot).sorted_by(key), before.rules, before.record)
+        return Selected(before.clips.sorted_by(key), before.rules, before.record)
 
 
 @dataclass(frozen=True)
@@ -196,7 +177,7 @@ class Only:
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
         listed = ClipList.of(snapshot, _places(snapshot, self.clip_ids))
-        return Selected(listed.among(before.clips_in(snapshot).clips), before.rules)
+        return Selected(listed.among(before.clips.clips), before.rules)
 
 
 @dataclass(frozen=True)
@@ -208,7 +189,7 @@ class First:
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
         key = SortKey.of_places(_places(snapshot, self.clip_ids))
-        return Selected(before.clips_in(snapshot).sorted_by(key), before.rules, before.record)
+        return Selected(before.clips.sorted_by(key), before.rules, before.record)
 
 
 def _places(scores: Snapshot, clip_ids: pa.ChunkedArray) -> np.ndarray:
@@ -224,7 +205,7 @@ def _places(scores: Snapshot, clip_ids: pa.ChunkedArray) -> np.ndarray:
 
 def rules_for(snapshot: Snapshot, selected: Selected) -> Rules:
     """Rules that keep exactly these clips: their own if those do, else one on a set of ids, which is written now."""
-    scores, rules, wanted = snapshot, selected.rules, selected.clips_in(snapshot).clips
+    scores, rules, wanted = snapshot, selected.rules, selected.clips.clips
     passing = judge(scores, resolve(scores, rules)).kept
     gated = select_clips(scores, _is_gated, step="finding gated clips")
     if wanted and passing.is_same(wanted - (gated - passing)):
@@ -248,4 +229,4 @@ def name_for(snapshot: Snapshot, selected: Selected) -> str:
 
 
 def _sorted_ids(snapshot: Snapshot, selected: Selected) -> list[str]:
-    return sorted(snapshot.take_rows(selected.clips_in(snapshot).clips.places(), ["clip_id"])["clip_id"].to_pylist())
+    return sorted(snapshot.take_rows(selected.clips.clips.places(), ["clip_id"])["clip_id"].to_pylist())

@@ -48,5 +48,5 @@ def open_kept(dataset: str | Dataset, name: str) -> Kept:
         snapshot = catalog.now()
         selected = decision.apply(snapshot, everything(snapshot))
     assert selected.record is not None
-    check_none_gone(dataset, selected.record, len(selected.clips_in(snapshot)))
+    check_none_gone(dataset, selected.record, len(selected.clips))
     return Kept(snapshot, selected, selected.record)

@@ -314,7 +314,7 @@ def _whole(row: Mapping[str, Any]) -> Piece:
 def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, Any]]:
     """The kept clips in order of their ids, in the size and rate that their `_delivery` gives."""
     decision, limit = exported.record["name"], limit_of(exported.record)
-    if not len(exported.selected.clips_in(exported.snapshot)):
+    if not len(exported.selected.clips):
         raise NothingKept(
             f"decision {decision!r} keeps no clip: decide with wider rules (clipmill decide), or export another"
         )

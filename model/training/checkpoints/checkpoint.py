@@ -30,6 +30,7 @@ from torch.distributed.tensor import DTensor
 
 from curation.storage.storage import Storage
 from model.data.faults import is_passing, retry
+from model.errors import first_line
 from model.training._groups import checkpoint_group, on_any_rank, on_first_rank, shared_mesh
 from model.training._output import Folder, file_sizes, remove_empty_folders, remove_files
 from model.training.checkpoints._tensor_files import TensorReader, TensorWriter
@@ -147,7 +148,7 @@ class Checkpointer:
             raise cause
         kind = PassingCheckpointProblem if _may_pass(failure) else CheckpointProblem
         raise kind(
-            f"checkpoint of step {step} could not be written to {self.folder}: {_first_line(cause)}. {self._advice()}"
+            f"checkpoint of step {step} could not be written to {self.folder}: {first_line(cause)}. {self._advice()}"
         ) from cause
 
     def settle(self) -> None:
@@ -236,7 +237,7 @@ class Checkpointer:
             if isinstance(cause, DamagedCheckpoint):
                 raise cause from None
             kind = PassingCheckpointProblem if _may_pass(error) else CheckpointProblem
-            raise kind(f"{path_of(self.folder, step)} cannot be read: {_first_line(cause)}") from cause
+            raise kind(f"{path_of(self.folder, step)} cannot be read: {first_line(cause)}") from cause
         finally:
             self._readers.clear()
         self.saved_step = step
@@ -296,10 +297,6 @@ def _cause_among_ranks(error: BaseException) -> BaseException:
 def _may_pass(error: BaseException) -> bool:
     """DCP wraps what fails on a rank, so a bare RuntimeError is that of a collective: another rank is gone."""
     return isinstance(error, RuntimeError) or is_passing(_cause_among_ranks(error))
-
-
-def _first_line(error: BaseException) -> str:
-    return f"{type(error).__name__}: {error}".strip().splitlines()[0]  # torch's own go on with a stack
 
 
 # ----------------------------------------------------------------------------------------------------------------------

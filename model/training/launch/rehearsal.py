@@ -17,6 +17,7 @@ import torch
 import torch.distributed as dist
 
 from model.data.buckets import Bucket
+from model.errors import first_line
 from model.training._groups import Ranks
 from model.training.launch.failures import CompilerFailed, unwrapped
 from model.training.step.layout import Layout
@@ -95,7 +96,7 @@ def _try_alone(one_pass: Passes, bucket: Bucket, layout: Layout, ranks: Ranks) -
             raise
         if not is_memory and not _is_usable(ranks.device):
             raise CompilerFailed.of(one_pass.encoder.stage.name, unwrapped(error)) from error
-        return _Failure(ranks.rank, is_memory, _first_line(unwrapped(error)))
+        return _Failure(ranks.rank, is_memory, first_line(unwrapped(error)))
     return None
 
 
@@ -115,7 +116,3 @@ def _later_bytes(layout: Layout) -> int:
     shard = gradients / (hardware.ranks // layout.compute.replicate)
     accumulated = gradients if layout.compute.defer_reduce else shard
     return int(2 * shard + accumulated + (_NCCL_BYTES if hardware.has_gpus and hardware.ranks > 1 else 0))
-
-
-def _first_line(error: BaseException) -> str:
-    return f"{type(error).__name__}: {error}".strip().splitlines()[0]

@@ -116,11 +116,6 @@ class PartedRows:
         ordered = connect().from_arrow(table).order("clip_id").to_arrow_table()  # Arrow cannot sort 2 GB of text
         return ordered.cast(table.schema).select(columns or table.column_names)
 
-    def iter_batches(self, columns: list[str] | None = None) -> Iterator[pa.RecordBatch]:
-        """File by file."""
-        for part in self.parts:
-            yield from part.read(columns).to_batches()
-
 
 def fraction_of(bounds: Sequence[Bound]) -> Fraction | None:
     """Of the validation split, if there is one."""

@@ -77,12 +77,10 @@ class ClipList:
         self.known = np.empty(0, np.int64) if listed is None else listed[self.clips.has(listed)]
 
     @classmethod
-    def of(cls, scores: Snapshot, clips: ClipList | np.ndarray | Sequence[int]) -> ClipList:
-        """Return a list as it is, or that of some different places in their order."""
-        if isinstance(clips, ClipList):
-            return clips
-        places = np.asarray(clips, np.int64)
-        return cls(scores, ClipSet.at(scores.clips, [places]), [SortKey.of_places(places)])
+    def of(cls, scores: Snapshot, places: np.ndarray | Sequence[int]) -> ClipList:
+        """Return the list of some different places, in their order."""
+        listed = np.asarray(places, np.int64)
+        return cls(scores, ClipSet.at(scores.clips, [listed]), [SortKey.of_places(listed)])
 
     def __len__(self) -> int:
         return self._count

@@ -60,11 +60,11 @@ def columns_of(score: schema.Score) -> list[str]:
     return [f"{score.name}|{what}" for what in ("low", "high", "mean")] if score.kind == "per_frame" else [score.name]
 
 
-def read_table(path: str, columns: Sequence[str], whole: pa.Schema = schema.CLIPS) -> pa.Table:
+def read_table(path: str, columns: Sequence[str]) -> pa.Table:
     """Columns of one Parquet file, those that it lacks as null, in the types of the schema."""
     with pa.OSFile(path) as file, naming_damage(path):
         reader = ColumnReader(file)
-        return reader.read(columns, merged_schema([reader.stored, whole]), repetitive(columns))
+        return reader.read(columns, merged_schema([reader.stored, schema.CLIPS]), repetitive(columns))
 
 
 def repetitive(columns: Iterable[str]) -> list[str]:

@@ -14,26 +14,19 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from curation.dataset import schema
-from curation.dataset.column_reader import naming_damage
-from curation.dataset.footers import checked_chunks
 from curation.scorers.captions.kinds import CAPTIONS
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores, lasting, reusable
 from pipelines.catalog.scores.score_columns import most_first, value_counts
 from pipelines.catalog.scores.snapshot import Snapshot, stored_rows
 from pipelines.catalog.statistics.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
-from pipelines.catalog.tables.sql import quote
+from pipelines.catalog.tables.spill import number
+from pipelines.catalog.tables.sql import fetch, quote
 
 READ = 30_000
 _ANY = "any"  # beside the names of the columns
-
-
-def _rows(con: duckdb.DuckDBPyConnection, sql: str) -> list[tuple[Any, ...]]:
-    found: list[tuple[Any, ...]] = con.execute(sql).fetchall()
-    return found
 
 
 def caption_columns() -> list[str]:
@@ -42,35 +35,15 @@ def caption_columns() -> list[str]:
     return [name for name in schema.CLIPS.names if name in columns]
 
 
-def _count(con: duckdb.DuckDBPyConnection, column: str, relation: str, files: Sequence[str]) -> int:
-    """How many rows have a caption; where the files' own statistics tell, without reading a caption."""
-    found = 0
-    for path in files:
-        with pa.OSFile(str(path)) as source, naming_damage(path):
-            metadata = pq.read_metadata(source)
-            places = [i for i, name in enumerate(metadata.schema.names) if name == column]
-            by_group = checked_chunks(source, metadata, places)
-        for group, chunks in enumerate(by_group):
-            told = chunks[0].statistics if chunks else None
-            if told is None or not told.has_null_count:
-                return int(_rows(con, f"SELECT count({quote(column)}) FROM {relation}")[0][0])
-            found += metadata.row_group(group).num_rows - told.null_count
-    return found if files else int(_rows(con, f"SELECT count({quote(column)}) FROM {relation}")[0][0])
-
-
-def captions(
-    con: duckdb.DuckDBPyConnection, columns: Sequence[str], relation: str = "clips", files: Sequence[str] = ()
-) -> dict[str, Any]:
+def captions(con: duckdb.DuckDBPyConnection, columns: Sequence[str], relation: str = "clips") -> dict[str, Any]:
     """Per column of captions: how many `clips` have one, and of those `read`, their length in words and their words.
-
-    `files`: the Parquet files that the relation reads, if it does.
 
     A word is a run of letters and digits, apostrophes inside included, in lower case.
     """
     found: dict[str, Any] = {}
     for column in columns:
         words = f"regexp_extract_all(lower({quote(column)}), '[\\p{{L}}\\p{{N}}]+(?:''[\\p{{L}}\\p{{N}}]+)*')"
-        clips = _count(con, column, relation, files)
+        clips = number(con, f"SELECT count({quote(column)}) FROM {relation}")
         if not clips:  # most datasets have captions of one kind or none
             nothing = {"min": None, "median": None, "max": None, "mean": None, "total": 0}
             found[column] = {"clips": 0, "read": 0, "words": nothing, "vocabulary": 0, "most_common": {}}
@@ -80,15 +53,15 @@ def captions(
             f"WHERE {quote(column)} IS NOT NULL LIMIT {READ}"
         )
         table = "caption_words"
-        read, shortest, median, longest, mean = _rows(
+        read, shortest, median, longest, mean = fetch(
             con,
             "SELECT count(*), min(n), quantile_disc(n, 0.5), max(n), avg(n) "
             f"FROM (SELECT len(words) AS n FROM {table})",
         )[0]
-        vocabulary, total = _rows(
+        vocabulary, total = fetch(
             con, f"SELECT count(DISTINCT word), count(*) FROM (SELECT unnest(words) AS word FROM {table})"
         )[0]
-        common = _rows(
+        common = fetch(
             con,
             f"SELECT word, count(*) FROM (SELECT unnest(words) AS word FROM {table}) "
             "GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 20",

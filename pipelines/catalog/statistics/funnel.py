@@ -28,7 +28,7 @@ from pipelines.catalog.scores.snapshot import Snapshot, stored_rows
 from pipelines.catalog.scores.videos import PER_VIDEO, clips_of_sources, counted_runs
 from pipelines.catalog.statistics.caption_words import caption_flaws, caption_origins, caption_statistics
 from pipelines.catalog.statistics.distributions import correlations, described_scores, score_summaries
-from pipelines.catalog.tables.sql import COSTS, LOSSES
+from pipelines.catalog.tables.sql import COSTS, LOSSES, fetch
 from pipelines.catalog.verdicts.decide import Outcome, judge, trims_of
 from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND, Bound, crop_limit
 
@@ -71,19 +71,14 @@ def _source_types(scores: Snapshot) -> dict[str, int]:
     return most_first(counts)
 
 
-def _rows(con: duckdb.DuckDBPyConnection, sql: str) -> list[tuple[Any, ...]]:
-    found: list[tuple[Any, ...]] = con.execute(sql).fetchall()
-    return found
-
-
 def sources_summary(con: duckdb.DuckDBPyConnection) -> dict[str, Any]:
     """Sources by status, and the failed ones by reason with up to three examples each."""
-    status = dict(_rows(con, "SELECT coalesce(status, 'unknown'), count(*) FROM sources GROUP BY 1 ORDER BY 1"))
+    status = dict(fetch(con, "SELECT coalesce(status, 'unknown'), count(*) FROM sources GROUP BY 1 ORDER BY 1"))
     errors = [
         {"reason": reason, "sources": count, "examples": [{"uri": uri, "message": message} for uri, message in some]}
         for reason, count, some in (
             (reason, count, [(example["uri"], example["message"]) for example in examples])
-            for reason, count, examples in _rows(
+            for reason, count, examples in fetch(
                 con,
                 "SELECT coalesce(reason, 'unknown'), count(*), "
                 "min_by({'uri': source_uri, 'message': message}, source_uri, 3) "
@@ -106,7 +101,7 @@ def intake_of(scores: Snapshot) -> list[dict[str, Any]]:
 def _intake(con: duckdb.DuckDBPyConnection, trimmed_s: float) -> list[dict[str, Any]]:
     sums = ", ".join(f"coalesce(sum({name}), 0)" for name in ("duration_s", *LOSSES))
     with_video = "count(*) FILTER (WHERE status = 'ok' OR duration_s > 0)"
-    count, seconds_in, *lost = _rows(con, f"SELECT {with_video}, {sums} FROM sources")[0]
+    count, seconds_in, *lost = fetch(con, f"SELECT {with_video}, {sums} FROM sources")[0]
     steps: list[dict[str, Any]] = [
         {"step": "sources", "kind": "level", "sources": count, "clips": None, "seconds": round(seconds_in, 6)}
     ]
@@ -124,7 +119,7 @@ def _trimmed_s(con: duckdb.DuckDBPyConnection, clips: str) -> float:
     """Seconds of the stored clips that corrections leave out."""
     corrected = f"source_id IN (SELECT source_id FROM {clips} WHERE correction IS NOT NULL)"
     stored = f"SELECT sum(kept_s) FROM sources WHERE status = 'ok' AND {corrected}"
-    ((seconds,),) = _rows(con, f"SELECT ({stored}) - (SELECT sum(duration_s) FROM {clips} WHERE {corrected})")
+    ((seconds,),) = fetch(con, f"SELECT ({stored}) - (SELECT sum(duration_s) FROM {clips} WHERE {corrected})")
     return round(float(seconds or 0), 6)
 
 
@@ -232,9 +227,9 @@ def joint(result: Outcome) -> dict[str, Any]:
 
 def _clips_per_source(scores: Snapshot, kept: ClipSet) -> dict[str, Any]:
     with counted_runs(scores, kept):
-        rows = _rows(scores.con, f"SELECT n, m, count(*) FROM {PER_VIDEO} GROUP BY 1, 2")
+        rows = fetch(scores.con, f"SELECT n, m, count(*) FROM {PER_VIDEO} GROUP BY 1, 2")
     sql = "SELECT count(*) FROM sources WHERE status = 'ok' AND coalesce(clips, 0) = 0"
-    silent = scores.once("silent sources", lambda: _rows(scores.con, sql)[0][0])
+    silent = scores.once("silent sources", lambda: fetch(scores.con, sql)[0][0])
     most = max((before for before, _, _ in rows), default=1)
     edges = [0, 1]
     while edges[-1] <= most:
@@ -286,21 +281,21 @@ def per_source(scores: Snapshot, bounds: Sequence[Bound], *, batch_rows: int = 6
 def _cuts(con: duckdb.DuckDBPyConnection) -> dict[str, Any]:
     """Cuts by kind, and by the frame rate of the pass that found them; only the `paper` detector has passes."""
     sums = "sum(hard_cuts), sum(gradual_cuts), sum(cuts_1fps), sum(cuts_2fps), sum(cuts_4fps)"
-    hard, gradual, *found = _rows(con, f"SELECT {sums} FROM sources")[0]
+    hard, gradual, *found = fetch(con, f"SELECT {sums} FROM sources")[0]
     passes = [{"fps": fps, "cuts": int(n)} for fps, n in zip((1, 2, 4), found, strict=True) if n is not None]
     return {"hard": int(hard or 0), "gradual": int(gradual or 0), "passes": passes}
 
 
 def tokens(con: duckdb.DuckDBPyConnection) -> dict[str, int] | None:
     """Tokens that models behind the chat API have read (`in`) and written (`out`); None where none was asked."""
-    read, written = _rows(con, "SELECT sum(caption_tokens_in), sum(caption_tokens_out) FROM sources")[0]
+    read, written = fetch(con, "SELECT sum(caption_tokens_in), sum(caption_tokens_out) FROM sources")[0]
     return None if read is None else {"in": round(read), "out": round(written or 0)}
 
 
 def cost(con: duckdb.DuckDBPyConnection) -> list[dict[str, Any]]:
     """Processor time of each stage that ran, in all and per hour of video that came in."""
     sums = ", ".join(f"sum({name})" for name in COSTS)
-    seconds_in, *spent = _rows(con, f"SELECT coalesce(sum(duration_s), 0), {sums} FROM sources")[0]
+    seconds_in, *spent = fetch(con, f"SELECT coalesce(sum(duration_s), 0), {sums} FROM sources")[0]
     return [
         {
             "stage": stage,

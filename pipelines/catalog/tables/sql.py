@@ -10,6 +10,7 @@ import uuid
 # In every module that names DuckDB's types: an evaluated annotation keeps the type alive for as long as any library
 # holds one of the module's functions, and DuckDB then prints a list of "leaked" objects at exit.
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
 import duckdb
 import numpy as np
@@ -146,21 +147,13 @@ COSTS = {
 }
 
 
-def open_sources(con: duckdb.DuckDBPyConnection, sources: Sequence[str] | pa.Table) -> None:
+def open_sources(con: duckdb.DuckDBPyConnection, paths: Sequence[str]) -> None:
     """Create the view `sources` with every column of `curation.dataset.schema.SOURCES`. Raises SchemaError."""
-    if isinstance(sources, pa.Table):
-        check_version(sources.schema.metadata, "the table of sources")
-        con.register("sources_arrow", sources)
-        relation = "sources_arrow"
-    elif sources:
-        for path in sources:
-            rows = con.execute("SELECT key, value FROM parquet_kv_metadata(?)", [glob.escape(path)]).fetchall()
-            check_version({bytes(key): bytes(value) for key, value in rows}, path)
-        relation = read_parquet(sources, "union_by_name = true")
-    else:
-        con.register("sources_arrow", schema.SOURCES.empty_table())
-        relation = "sources_arrow"
-    present = {row[0] for row in con.execute(f"DESCRIBE SELECT * FROM {relation}").fetchall()}
+    for path in paths:
+        rows = con.execute("SELECT key, value FROM parquet_kv_metadata(?)", [glob.escape(path)]).fetchall()
+        check_version({bytes(key): bytes(value) for key, value in rows}, path)
+    relation = read_parquet(paths, "union_by_name = true")
+    present = _columns(con, relation)
     missing = [name for name in ("source_uri", "status", "duration_s") if name not in present]
     if missing:
         raise SchemaError(f"the table of sources has no column {missing[0]!r}")
@@ -171,3 +164,8 @@ def open_sources(con: duckdb.DuckDBPyConnection, sources: Sequence[str] | pa.Tab
         for field in schema.SOURCES
     ]
     con.execute(f"CREATE OR REPLACE VIEW sources AS SELECT {', '.join(columns)} FROM {relation}")
+
+
+def fetch(con: duckdb.DuckDBPyConnection, sql: str) -> list[tuple[Any, ...]]:
+    """Return the rows of a query."""
+    return list(con.execute(sql).fetchall())

@@ -237,8 +237,7 @@ def _outside_sets(scores: Snapshot, rule: Rule) -> ClipSet:
     """Return the clips that a rule on `found` drops."""
 
     def members(sets: Sequence[str]) -> ClipSet:
-        ids = listed_ids(scores, sets)
-        assert ids is not None
+        ids = pa.concat_arrays(read_set(scores.dataset, name, scores.edits) for name in sets)
         return latest_answer(scores, FOUND.name, digest_of(ids), partial(with_ids, scores, ids))
 
     outside = ClipSet(scores.clips) if rule.labels is None else ~members(rule.labels)
@@ -533,8 +532,3 @@ def _why(part: PartScores, rows: np.ndarray, found: Sequence[Reason]) -> pa.Tabl
             for number in np.flatnonzero(clips.has(rows)):
                 texts[number].append(reason.text)
     return pa.table({"reasons": pa.array(texts, pa.list_(pa.string()))})
-
-
-def listed_ids(scores: Snapshot, sets: Sequence[str] | None) -> pa.Array | None:
-    """The clip ids of these sets. Raises RulesError."""
-    return None if sets is None else pa.concat_arrays(read_set(scores.dataset, name, scores.edits) for name in sets)

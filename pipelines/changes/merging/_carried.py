@@ -27,7 +27,6 @@ class Carried:
     """The file as it is now."""
 
     def __init__(self, merged: Dataset) -> None:
-        self._merged = merged
         try:
             table = merged.read_table(_FILE)
             self.digests = dict(zip(table["key"].to_pylist(), table["value"].to_pylist(), strict=True))

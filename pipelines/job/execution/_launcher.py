@@ -133,13 +133,12 @@ class Startup:
 
     def __init__(
         self,
-        pools: Sequence[ActorPool],
         launcher: Launcher,
         health: Health,
         ready: Callable[[Actor], None],
         warn: Callable[[str], None],
     ) -> None:
-        self._pools, self._launcher, self._health, self._ready, self._warn = pools, launcher, health, ready, warn
+        self._launcher, self._health, self._ready, self._warn = launcher, health, ready, warn
 
     def begin(self, actor: Actor, markers: Sequence[str], attempt: Attempt | None) -> None:
         """Configure an actor that was just created. Only one that writes has an attempt, and must see the markers."""

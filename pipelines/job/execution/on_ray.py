@@ -98,7 +98,7 @@ class RayExecutor:
         self._health = Health([stage.name for stage in stages], self._reads_inputs, on_gpus, now, self._warn)
         self._launcher = Launcher(self._started, self._ended)
         self._run: Run | None = None
-        self._startup: Startup = Startup(self._pools, self._launcher, self._health, self._rest, self._warn)
+        self._startup: Startup = Startup(self._launcher, self._health, self._rest, self._warn)
         self._reconciler = Reconciler(self._pools, self._launcher, self._health, 0, self._warn)
         self._reconciler.gpus.spreads = spreads
         self._opinions = Opinions(self._pools, self._health, self._reconciler.gpus)

@@ -43,7 +43,7 @@ class JobList:
 
     def __init__(self, store: JobStore, scheduler: Scheduler, ray: RayJobs) -> None:
         self.store, self._scheduler, self._ray = store, scheduler, ray
-        self.root, self.tallies = store.root, store.tallies
+        self.root = store.root
 
     def list(self) -> list[Job]:
         """All jobs and runs, the one submitted last first."""

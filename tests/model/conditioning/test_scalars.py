@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from model.conditioning.conditioning import vector_ids
 from model.conditioning.motion import DEFAULT, MotionBuckets
+from tests.model.conditioning.fitted_motion import fitted_map
 
 pytestmark = pytest.mark.quick
 
@@ -32,7 +33,7 @@ def test_motion_map_is_monotone(data, a, b):
     maps = [DEFAULT]
     if len(set(data)) > 1:
         try:
-            maps.append(MotionBuckets.fit(data))
+            maps.append(fitted_map(data))
         except ValueError:
             assert len({round(x, 12) for x in data}) < 3  # nearly all the same
     for buckets in maps:
@@ -43,7 +44,7 @@ def test_motion_map_is_monotone(data, a, b):
 
 def test_fitted_motion_map_spreads_the_data_set_evenly():
     data = torch.rand(5000, generator=torch.Generator().manual_seed(0), dtype=torch.float64).pow(3).mul(4).tolist()
-    fitted = MotionBuckets.fit([*data, float("nan"), float("inf")])
+    fitted = fitted_map([*data, float("nan"), float("inf")])
     assert fitted.fitted_on == 5000
     counts = torch.histc(torch.tensor([float(fitted.bucket(x)) for x in data]), 8, 0, 255)
     assert (counts - 625).abs().max() < 60
@@ -54,7 +55,7 @@ def test_motion_map_refuses_what_could_not_be_scored():
     with pytest.raises(ValueError, match="could not be scored"):
         DEFAULT.bucket(float("nan"))
     with pytest.raises(ValueError, match="two different finite scores"):
-        MotionBuckets.fit([1.0, 1.0, float("nan")])
+        fitted_map([1.0, 1.0, float("nan")])
     with pytest.raises(ValueError, match="increase strictly"):
         MotionBuckets((0.0, 0.0), (0.0, 255.0))
     with pytest.raises(ValueError, match="not decrease"):

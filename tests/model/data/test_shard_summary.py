@@ -19,6 +19,7 @@ from model.data.shards import SCHEMA, Shard, ShardError, open_shard, write_index
 from model.families.svd.encode import motion_map
 from model.training.run_file.config import DataConfig, StageConfig
 from model.training.stage_data.samples import StageData, stage_data
+from tests.model.conditioning.fitted_motion import fitted_map
 
 SHARDS = 40
 STAGE = StageConfig(
@@ -126,4 +127,4 @@ def test_a_damaged_summary_is_named(folder: Path) -> None:
 @given(st.lists(st.floats(width=32), min_size=2).filter(lambda all_: len({v for v in all_ if np.isfinite(v)}) > 1))
 def test_quantiles_of_pieces_give_the_motion_map_of_all_scores(scores: list[float]) -> None:
     pieces = np.array_split(np.array(scores, np.float32), 3)
-    assert MotionBuckets.of_quantiles(*shard_summary.quantiles(lambda: pieces)) == MotionBuckets.fit(scores)
+    assert MotionBuckets.of_quantiles(*shard_summary.quantiles(lambda: pieces)) == fitted_map(scores)

@@ -9,7 +9,6 @@ from safetensors import SafetensorError
 
 from model.conditioning.haar import HaarAutoencoder
 from model.conditioning.latents import decode_video
-from model.conditioning.motion import MotionBuckets
 from model.data.latents import autoencoder_hash
 from model.diffusion.guidance import LinearPredictionGuider, VanillaCFG
 from model.diffusion.preconditioning import LearnedInputScale
@@ -17,6 +16,7 @@ from model.errors import CheckpointError, ModelDirectoryError
 from model.tasks import ImageToVideo, Orbit, TextToVideo, VideoModel, model_directory
 from model.tasks.description import ModelDescription, published_image_to_video
 from model.tasks.random_model import tiny_random_model
+from tests.model.conditioning.fitted_motion import fitted_map
 from tests.model.conditioning.videos import encode_video
 from tests.model.tasks.any_task import run
 
@@ -34,7 +34,7 @@ def test_a_stored_gain_strengthens_only_the_conditioning_latents(tmp_path):
 
 def test_the_motion_map_travels_with_the_model(tmp_path):
     model = tiny_random_model("image_to_video", frames=4)
-    fitted = MotionBuckets.fit([0.1, 0.2, 0.4, 0.8, 1.6, 3.2])
+    fitted = fitted_map([0.1, 0.2, 0.4, 0.8, 1.6, 3.2])
     model.description = replace(model.description, motion=fitted)
     model.save(tmp_path / "m")
     stored = json.loads((tmp_path / "m" / "clipmill.json").read_text())["motion"]

@@ -10,12 +10,12 @@ import pytest
 import torch
 
 from curation.weights.compat import ensure_torchvision
-from model.conditioning.motion import MotionBuckets
 from model.families.svd.encode import Encoder, left_out
 from model.families.svd.starting_point import starting_point
 from model.tasks import VideoModel
 from model.training.run_file.config_file import ConfigError
 from model.training.stage_data.samples import stage_data
+from tests.model.conditioning.fitted_motion import fitted_map
 from tests.model.training.training_configs import small_run
 from tests.model.training.training_shards import encode, make_shards, write_shard
 
@@ -95,7 +95,7 @@ def test_frozen_networks_come_from_the_directories_that_the_configuration_names(
 def test_motion_buckets_mean_what_they_meant_in_the_model_that_a_run_starts_from(tmp_path: Path, shards: Path) -> None:
     """Fitted anew to other clips, the same motion would get another bucket than the network has learned."""
     config = small_run(tmp_path / "run", shards, "preset: image-to-video-320")
-    made, known = starting_point(config, config.stages[0], None), MotionBuckets.fit([1.0, 2.0, 3.0, 40.0])
+    made, known = starting_point(config, config.stages[0], None), fitted_map([1.0, 2.0, 3.0, 40.0])
     replace(made, description=replace(made.description, motion=known)).save(tmp_path / "model")
     config = replace(config, model=replace(config.model, start=str(tmp_path / "model")))
     assert starting_point(config, config.stages[0], None).description.motion == known

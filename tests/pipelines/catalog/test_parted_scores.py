@@ -286,7 +286,7 @@ def test_at_every_moment_of_a_save_there_is_the_old_decision_or_the_new(large: P
 
     def look() -> None:
         with open_decision(dataset, "default") as (record, rows):
-            kept = sum(batch["keep"].true_count for batch in rows.iter_batches(columns=["keep"]))
+            kept = sum(rows.read(["keep"])["keep"].to_pylist())
         seen.add((record["digest"], kept))
 
     with before_each_change(look):
