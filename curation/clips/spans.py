@@ -17,8 +17,8 @@ from curation.cuts.continuity import cuts_and_candidates
 from curation.cuts.cut import Cut, CutDetector, cut_time_s
 from curation.cuts.ranges import Frames, Range
 from curation.errors import CannotDecode
-from curation.fetch.entry import Entry, Span, Time, frame_at, is_timecode
 from curation.fetch.identity import ID_BYTES
+from curation.fetch.member import Entry, Span, Time, frame_at, is_timecode
 from curation.plural import plural
 from curation.video.damage import smeared_ranges
 from curation.video.frames import FilmFrames

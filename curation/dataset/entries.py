@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from curation.fetch.content_credentials import SOURCE_TYPE, UNKNOWN, combined_types
-from curation.fetch.entry import Entry, Span
+from curation.fetch.member import Entry, Span
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.lists.numbers import Mark, number_of
 from curation.lists.text import without_controls

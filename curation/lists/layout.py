@@ -12,9 +12,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from curation.fetch.entry import Span, Time, seconds_at
 from curation.fetch.location import is_unicode
-from curation.fetch.member import escaped
+from curation.fetch.member import Span, Time, escaped, seconds_at
 from curation.lists.times import (
     FRAMES,
     SECONDS_PER,

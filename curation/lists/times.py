@@ -12,7 +12,7 @@ from functools import lru_cache
 from itertools import chain, combinations, product
 from typing import Any, NamedTuple
 
-from curation.fetch.entry import TIMECODE
+from curation.fetch.member import TIMECODE
 from curation.lists.numbers import number_of
 
 _ENDS_OF = {

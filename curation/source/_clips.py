@@ -24,7 +24,7 @@ from curation.dataset.segment import Segment
 from curation.dataset.steps import Steps
 from curation.errors import CannotDecode
 from curation.fetch.content_credentials import SOURCE_TYPE, combined_types
-from curation.fetch.entry import Entry
+from curation.fetch.member import Entry
 from curation.rules.matching import apply_gates
 from curation.scorers.built_in import built_in_scorers
 from curation.scorers.frames import ClipFrames

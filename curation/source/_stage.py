@@ -27,7 +27,7 @@ from curation.dataset.segment import ADDED_INDEX, Segment, segment_name
 from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.errors import CannotDecode
 from curation.fetch.content_credentials import read_declarations
-from curation.fetch.entry import Entry
+from curation.fetch.member import Entry
 from curation.plural import plural
 from curation.scorers.speech.source import SourceSpeech
 from curation.source._clips import _ClipMaker, _Source

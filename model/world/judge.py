@@ -27,8 +27,19 @@ from model.training.stage_data.run_data import RunData
 from model.training.stage_data.samples import stage_data
 from model.training.stage_data.stage_shards import held_out_shards
 from model.video_io import to_bytes
-from model.world.corpus import BAR_FRACTION, LOGO_BOX
-from model.world.scenes import COLORS, DIRECTIONS, FPS, SHAPES, SUBJECTS, UNSEEN, Shot, Subject, outline
+from model.world.corpus import (
+    BAR_FRACTION,
+    COLORS,
+    DIRECTIONS,
+    FPS,
+    LOGO_BOX,
+    SHAPES,
+    SUBJECTS,
+    UNSEEN,
+    Shot,
+    Subject,
+    outline,
+)
 
 # ----------------------------------------------------------------------------------------------------------------------
 # Say what a video of the world shows. It shares no code with the scorers of curation, and nothing in it is learned.

@@ -41,8 +41,7 @@ from pipelines.choices.by_clip import ByClip, Fields, journal_values
 from pipelines.choices.footage.cuts import Layout, take_in_cuts, with_chosen_cuts
 from pipelines.choices.footage.layouts import read_layouts, stored_subject, stored_times, videos_of
 from pipelines.choices.footage.record import ByField, File, Note, Record, on_all_frames, read_records, write_records
-from pipelines.choices.footage.rule import COLUMN, DECISION, DROP, SET, Conflict, PlacedClip, VideoChoices
-from pipelines.choices.footage.spans import without
+from pipelines.choices.footage.rule import COLUMN, DECISION, DROP, SET, Conflict, PlacedClip, VideoChoices, without
 from pipelines.choices.writes import Writes, finish_writes, write
 
 # ----------------------------------------------------------------------------------------------------------------------

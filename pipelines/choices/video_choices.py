@@ -17,8 +17,8 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision, saved_name
 from pipelines.catalog.decisions.given_rules import later_stages
 from pipelines.catalog.decisions.row_updates import saved_rows
-from pipelines.catalog.rows.corrected_overlays import is_centred_in, mark_field, mark_sides, sides_of
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
+from pipelines.catalog.rows.corrected_values import is_centred_in, mark_field, mark_sides, sides_of
 from pipelines.catalog.rows.journal import OVERLAY, YES, Change, Edits
 from pipelines.catalog.words.reasons import reasons_words
 from pipelines.choices import clip_changes, manual_edits

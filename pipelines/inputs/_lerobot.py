@@ -15,7 +15,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.fetch.entry import Span
+from curation.fetch.member import Span
 from curation.lists.layout import ListedClip
 from pipelines.inputs._tree import Tree
 

@@ -35,8 +35,7 @@ from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer, fo
 from curation.weights.implementations import IMPLEMENTATIONS, LOCAL_CAPTIONER, PROFILES, SEARCH_MODEL
 from curation.weights.registry import Choice, choose
 from curation.weights.retired import RETIRED, Replaced, retired_implementation
-from pipelines.spec._fields import Text, column_name
-from pipelines.spec._models import Models
+from pipelines.spec._models import Models, Text, column_name
 from pipelines.spec.sections import Clips, Cuts, Decision, Input, Resources, Scores, Shards, _Section
 
 if TYPE_CHECKING:

@@ -15,9 +15,8 @@ from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.migrations.run import FORMAT_FILE, read_migrated
 from pipelines.spec import chat_keys
-from pipelines.spec._fields import fields_by_name
 from pipelines.spec._job import Spec
-from pipelines.spec._models import Chat, Models
+from pipelines.spec._models import Chat, Models, fields_by_name
 from pipelines.spec._reading import SpecError, parse_spec, read_yaml_text
 
 _BESIDE_A_JOB = ("sources", "clips", PARTS, FORMAT_FILE)

@@ -14,8 +14,8 @@ from curation.dataset.entries import CAPTION, INHERITED_TYPE, Given, schema_of
 from curation.dataset.extra_columns import conformed, merged_schema
 from curation.dataset.schema import CLIPS, CONTENT_ID
 from curation.fetch import web_page
-from curation.fetch.entry import Entry, Time, seconds_at
 from curation.fetch.location import is_web
+from curation.fetch.member import Entry, Time, seconds_at
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import columns_of

@@ -9,9 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from curation.dataset.trigger_word import with_trigger
-from curation.fetch.entry import Span, seconds_at
 from curation.fetch.location import local_uri, on_disk
-from curation.fetch.member import member_of
+from curation.fetch.member import Span, member_of, seconds_at
 from curation.lists.files import ListError, suffix_of
 from curation.lists.layout import Choices, Layout, Video, column_of, header_names
 from curation.lists.records import Records, read_records

@@ -22,7 +22,7 @@ from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.missing_captions import caption_command, missing_captions_note
 from pipelines.catalog.queries import clip_columns
-from pipelines.catalog.rows.corrected_times import delivered_columns
+from pipelines.catalog.rows.corrected_values import delivered_columns
 from pipelines.export.kept import secrets_warning
 from pipelines.trainers import sizes
 from pipelines.trainers._masks import Still, name_part, still_mask

@@ -18,8 +18,8 @@ from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import Segment, write_segment
 from curation.dataset.steps import Steps
 from curation.errors import CannotDecode
-from curation.fetch.entry import Entry
 from curation.fetch.identity import SAMPLE_BYTES, SAMPLES, clip_id, source_id
+from curation.fetch.member import Entry
 from curation.rules.rules import parse_rule
 from curation.source import SourceReport, SourceSettings, SourceStage
 from curation.source import _clips as source_clips

@@ -52,7 +52,6 @@ class Judge:
     def of(self, rows: np.ndarray) -> np.ndarray:
         """(N, 3) from rows of evidence: shares of in a shot, first frame of a new one, and inside a transition."""
         w = self._weights
-        rows = rows[:, : len(w["mean"])]  # weights from before 0.10 know only the first features
         x = np.clip((rows - w["mean"]) / w["deviation"], -CLIPPED, CLIPPED)
         x = np.maximum(_convolved(x, w["first"], w["first_bias"], 1), 0)
         for k, dilation in enumerate(DILATIONS):

@@ -14,9 +14,8 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.text._small_print import FINE_PX, fine_boxes, has_lines, has_small_print
 from curation.scorers.text.text_area import Polygon, PPOCRTextArea, reduced_to
-from curation.scorers.text.text_look import LOOK_PX
+from curation.scorers.text.text_look import FINE_PX, LOOK_PX, fine_boxes, has_lines, has_small_print
 from curation.scoring.openvino_cpu import compiled_file
 from curation.weights.packaged import PP_OCR_RECOGNIZER
 

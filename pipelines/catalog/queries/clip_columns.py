@@ -15,7 +15,7 @@ from curation.rules.columns import DERIVED
 from curation.rules.repairs import floats
 from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER, EDITED
 from curation.scorers.transcript import writing
-from pipelines.catalog.rows.corrected_times import delivered_columns
+from pipelines.catalog.rows.corrected_values import delivered_columns
 from pipelines.catalog.rows.journal import TAGS
 from pipelines.catalog.scores.score_columns import nullable
 from pipelines.catalog.scores.snapshot import Snapshot

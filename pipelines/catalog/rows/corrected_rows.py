@@ -30,9 +30,15 @@ from curation.scoring.plan import columns_of
 from curation.stored_records import parse_record
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.corrected_columns import fitting, read_column_values
-from pipelines.catalog.rows.corrected_overlays import in_stored_frame, marked_columns, overlay_left_in_crop
 from pipelines.catalog.rows.corrected_scores import read_scores
-from pipelines.catalog.rows.corrected_times import retimed_repairs, retimed_speech, source_frames
+from pipelines.catalog.rows.corrected_values import (
+    in_stored_frame,
+    marked_columns,
+    overlay_left_in_crop,
+    retimed_repairs,
+    retimed_speech,
+    source_frames,
+)
 from pipelines.catalog.rows.journal import CROP, FOOTAGE, JUDGED_CROP, OVERLAY, SUBJECT, Edits
 from pipelines.catalog.tables.read import rows_of_clips
 

@@ -34,8 +34,7 @@ from pipelines.choices.footage.cuts import Layout
 from pipelines.choices.footage.former_clips import remember_clips
 from pipelines.choices.footage.layouts import joined_columns
 from pipelines.choices.footage.record import read_records
-from pipelines.choices.footage.rule import COLUMN, DECISION, DROP, SET, Conflict, PlacedClip, VideoChoices
-from pipelines.choices.footage.spans import without
+from pipelines.choices.footage.rule import COLUMN, DECISION, DROP, SET, Conflict, PlacedClip, VideoChoices, without
 from pipelines.choices.joined_columns import columns_joined_here, store_corrected_columns
 from pipelines.choices.writes import write
 from pipelines.job.saved_rules import filters_in

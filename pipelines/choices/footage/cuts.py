@@ -15,8 +15,7 @@ from typing import NamedTuple
 from curation.clips.correction import Footage
 from curation.fetch.identity import clip_id as id_of
 from pipelines.catalog.rows.corrected_rows import JOINED, read_footage
-from pipelines.choices.footage.rule import OWN_CLIP_ONLY, Choice, PlacedClip, Row, VideoChoices
-from pipelines.choices.footage.spans import Span, united, without
+from pipelines.choices.footage.rule import OWN_CLIP_ONLY, Choice, PlacedClip, Row, Span, VideoChoices, united, without
 
 _TRIM, _SPLIT, _JOIN = "trim", "split", "join"
 

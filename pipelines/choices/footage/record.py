@@ -16,8 +16,7 @@ from curation.dataset.column_reader import SchemaError, check_version
 from curation.dataset.segment import parquet_bytes
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.transaction import transaction
-from pipelines.choices.footage.rule import Choice, VideoChoices, cut_out
-from pipelines.choices.footage.spans import Span, without
+from pipelines.choices.footage.rule import Choice, Span, VideoChoices, cut_out, without
 
 _FILE = "edits/footage.parquet"
 _ROWS = pa.schema(

@@ -35,7 +35,7 @@ from curation.video.clip_frames import sample_luma
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.outputs import removals, write_unless_removed
-from pipelines.catalog.rows.corrected_overlays import Sides, is_centred_in, mark_sides
+from pipelines.catalog.rows.corrected_values import Sides, is_centred_in, mark_sides
 from pipelines.catalog.rows.journal import OVERLAY, YES, Change, Edits
 from pipelines.catalog.rows.parts import ClipPart, clip_parts
 from pipelines.catalog.tables.media import clip_media

@@ -15,7 +15,7 @@ from curation.clips.render import render_frames
 from curation.errors import CannotDecode
 from curation.video.frames import jpeg
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.rows.corrected_overlays import sides_of
+from pipelines.catalog.rows.corrected_values import sides_of
 from pipelines.catalog.tables.media import clip_media, frame_times
 from pipelines.catalog.verdicts.reasons import crop_limit, has_masks
 from pipelines.catalog.words import display

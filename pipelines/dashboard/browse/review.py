@@ -17,7 +17,7 @@ from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.decisions.audit import ANSWERS, Audit, audit_lines
 from pipelines.catalog.queries.clip_list import ClipList
-from pipelines.catalog.rows.corrected_overlays import shown_boxes, sides_of
+from pipelines.catalog.rows.corrected_values import shown_boxes, sides_of
 from pipelines.catalog.rows.journal import Change
 from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.part_scores import PartScores

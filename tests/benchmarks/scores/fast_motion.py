@@ -21,7 +21,7 @@ from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, LumaFrames
 from curation.video.frames import FilmFrames
 from curation.video.luma import ClipLuma, collecting
 from curation.video.probe import probe
-from model.world.scenes import FPS, SEEN, Shot
+from model.world.corpus import FPS, SEEN, Shot
 from tests.benchmarks.clean_clips.clean_labels import find_videos
 from tests.benchmarks.harness import new_parser, print_table
 

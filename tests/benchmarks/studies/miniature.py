@@ -36,9 +36,8 @@ from model.training.run import run, stage_folder
 from model.training.run_file.config_file import parse_config
 from model.training.tools.recipe import recipe
 from model.video_io import film_frames, to_bytes
-from model.world.corpus import LIST
+from model.world.corpus import FPS, LIST, SEEN, SHOT_FRAMES
 from model.world.judge import Sample, right_fractions, sample_subjects
-from model.world.scenes import FPS, SEEN, SHOT_FRAMES
 from tests.benchmarks.harness import new_parser, of_command, print_table
 from tests.model.training.training_shards import encode, write_shard
 

@@ -32,7 +32,7 @@ from model.tasks.interpolation import Interpolation
 from model.tasks.text_to_video import conditioning
 from model.training.validation import psnr
 from model.video_io import from_bytes, to_bytes
-from model.world import scenes
+from model.world import corpus
 from model.world.judge import _SATURATED, _SIDE_PX, _animation, _resized, _sheet, right_fractions, sample_subjects
 from tests.benchmarks.studies.miniature import load, print_comparisons, trial_parser
 from tests.benchmarks.studies.paper_runs import FPS, SIDE_PX, Runs
@@ -55,9 +55,9 @@ class Trial:
 
     def __init__(self, work, runs, seed, repeats):
         self.work, self.runs, self.seed = work, runs, seed
-        self.subjects = scenes.SUBJECTS * repeats or scenes.UNSEEN[:2]
+        self.subjects = corpus.SUBJECTS * repeats or corpus.UNSEEN[:2]
         random = np.random.default_rng([TEST_SEED, seed])
-        shots = [scenes.Shot.random(random, each).frames()[:: scenes.FPS // FPS] for each in self.subjects]
+        shots = [corpus.Shot.random(random, each).frames()[:: corpus.FPS // FPS] for each in self.subjects]
         self.shots = as_batch(shots)
         self.images = as_batch([HighContrastShot.random(random, each).frames()[:1] for each in self.subjects])
         self.orbits = as_batch([orbit(random) for _ in self.subjects[::2]])
@@ -126,7 +126,7 @@ def attention(trial):
     def measured(model, is_shown=False):
         samples = sample_subjects(model, trial.subjects, trial.seed)
         if is_shown:
-            trial.save("text-to-video", _sheet([each for each in samples if each.subject in scenes.UNSEEN]))
+            trial.save("text-to-video", _sheet([each for each in samples if each.subject in corpus.UNSEEN]))
         found = {f"{word} is right": fraction for word, fraction in right_fractions(samples).items()}
         found["the ground's correlation"] = float(np.nanmean([kept_ground(each.video) for each in samples]))
         return found | {"held-out loss": held_out_loss(model, trial)}

@@ -6,7 +6,7 @@ The clips are not curated and have no motion score, so the motion bucket tells t
 import cv2
 import numpy as np
 
-from model.world.scenes import COLORS, SEEN, SHOT_FRAMES, SIDE_PX, Shot
+from model.world.corpus import COLORS, SEEN, SHOT_FRAMES, SIDE_PX, Shot
 from tests.model.training.training_shards import encode, write_shard
 
 VIEWS = 8

@@ -4,10 +4,9 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.scorers.text._small_print import has_small_print
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea, union_ratio
-from curation.scorers.text.text_look import TextLook
+from curation.scorers.text.text_look import TextLook, has_small_print
 from tests.media import film_frames
 from tests.media.pages import STYLES, page
 

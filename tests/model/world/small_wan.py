@@ -11,7 +11,7 @@ import torch
 
 from curation.weights.compat import ensure_torchvision
 from model.training.step.optimizers import Muon
-from model.world.scenes import COLORS, SUBJECTS, Shot
+from model.world.corpus import COLORS, SUBJECTS, Shot
 from tests.benchmarks.studies.rendered_clips import resized
 
 SIDE_PX, STRIDE = 16, 3

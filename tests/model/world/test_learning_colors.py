@@ -25,8 +25,8 @@ from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from model.training.tools.precompute import precompute
 from model.video_io import to_bytes
+from model.world.corpus import COLORS, SEEN, SUBJECTS, UNSEEN, Shot, Subject
 from model.world.judge import Sample, right_fractions, sample_subjects, track
-from model.world.scenes import COLORS, SEEN, SUBJECTS, UNSEEN, Shot, Subject
 from tests.benchmarks.harness import timed
 from tests.benchmarks.studies.rendered_clips import STORED_PX, resized, shard_of
 from tests.model.training.test_training_recipe import decide

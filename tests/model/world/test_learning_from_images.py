@@ -13,8 +13,8 @@ from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from model.training.tools.precompute import precompute
 from model.video_io import from_bytes, to_bytes
+from model.world.corpus import DIRECTIONS, SEEN, SUBJECTS, Shot
 from model.world.judge import Sample, right_fractions, track
-from model.world.scenes import DIRECTIONS, SEEN, SUBJECTS, Shot
 from tests.benchmarks.studies.rendered_clips import resized, shard_of
 from tests.model.world.small_wan import SIDE_PX, write_small_wan
 from tests.model.world.test_learning_colors import CPU, HEAD, WAN

@@ -15,9 +15,8 @@ from model.tasks.video_model import VideoModel
 from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from model.video_io import film_frames, to_bytes
-from model.world.corpus import _with_bars, _with_logo, edited_video
+from model.world.corpus import FPS, SEEN, SUBJECTS, UNSEEN, Shot, Subject, _with_bars, _with_logo, edited_video
 from model.world.judge import COPY_RATIO, TrainingClips, rendered_like, track
-from model.world.scenes import FPS, SEEN, SUBJECTS, UNSEEN, Shot, Subject
 from tests.benchmarks.studies.paper_network import camera_move
 from tests.model.training.training_shards import encode, write_shard
 

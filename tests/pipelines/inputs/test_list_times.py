@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from curation.fetch.entry import frame_at
+from curation.fetch.member import frame_at
 from pipelines.api.whole_job import curate
 from pipelines.inputs.sources import InputError
 from tests.media import Shot, make_film

@@ -13,7 +13,7 @@ import pytest
 import curation.video.frames
 from curation.clips.spans import Spans
 from curation.cuts import detector
-from curation.fetch.entry import Entry
+from curation.fetch.member import Entry
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from pipelines.api.whole_job import curate

@@ -10,9 +10,8 @@ import pytest
 from playwright.sync_api import Browser, Locator, Page, expect
 
 from model.tasks.video_model import VideoModel
-from model.world.corpus import LIST, write_corpus
+from model.world.corpus import LIST, SUBJECTS, UNSEEN, write_corpus
 from model.world.judge import right_fractions, sample_subjects
-from model.world.scenes import SUBJECTS, UNSEEN
 from pipelines.commands.curate import resolve
 from pipelines.service.auth.tokens import TokenStore
 from pipelines.service.client import Client

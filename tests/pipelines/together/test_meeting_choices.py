@@ -10,8 +10,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.changes.join import join
 from pipelines.changes.merging._choices import PartChoices
 from pipelines.changes.merging.merge import Options, merge
-from pipelines.choices.footage.rule import PlacedClip, VideoChoices
-from pipelines.choices.footage.spans import Span
+from pipelines.choices.footage.rule import PlacedClip, Span, VideoChoices
 from pipelines.export.shards.write import export
 from tests.pipelines.changes.test_merge_datasets import dataset, ids, merged
 
