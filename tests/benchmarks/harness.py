@@ -102,9 +102,9 @@ def of_decoding(paths: Iterable[str | Path]) -> Cost:
     return cost
 
 
-def peak_gib() -> float:
-    """The peak resident memory of this process. That of `getrusage` would start from its parent's."""
-    kib = Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0]
+def peak_gib(pid: int | str = "self") -> float:
+    """The peak resident memory of a process. That of `getrusage` would start from its parent's."""
+    kib = Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]
     return int(kib) / 2**20
 
 

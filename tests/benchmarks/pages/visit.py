@@ -1,37 +1,20 @@
-"""What a person waits for in the dashboard, in Chromium, from the command's start through every page.
+"""What a person waits for in the dashboard, in Chromium: the pages of the benchmark `features`."""
 
-    python -m tests.benchmarks.pages.dashboard DATASET [--release 8d2c42f] [--rounds 1] [--steps decide browse ...]
-    python -m tests.benchmarks.pages.dashboard JOB --service http://127.0.0.1:8000
-
-DATASET comes from `grown_dataset`, and its job has saved the decision `default` and the report (`changes --steps
-decide`). One clip is dropped and one caption edited; both are taken back. Each round starts the dashboard anew, so it
-has only what the dataset's `cache/` holds. With --release, that commit's dashboard takes turns with this one.
-Releases up to 0.8 delete the cache of other code, so both then start without one.
-With --service, the pages are those of a job of `clipmill serve`, which already runs on this machine.
-The step `search` needs embeddings, and runs only if it is named.
-
-A time runs from the request or the key until the answer is drawn, with the visible images. The first screen counts from
-the start of the command, or for a service from the request.
-CPU time is the dashboard's, without Chromium. The disk cache is warm.
-"""
-
-import os
 import time
 from collections import defaultdict
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from pathlib import Path
-from unittest.mock import patch
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import numpy as np
 import psutil
 
-from tests.benchmarks.clusters.gpus import source_of
-from tests.benchmarks.harness import new_parser, print_table
+from tests.benchmarks.harness import peak_gib
 from tests.browser import chromium
 from tests.pipelines.dashboard.pages import serving
 
-STEPS = ("decide", "browse", "edit", "review", "others")
+STEPS = ("decide", "browse", "find", "drop", "review", "report")
 VIEWS = {
     "filtered and sorted": "where=sharpness>0.5&sort=-motion.coarse",
     "by the cropped height, and sorted": "where=height>=360&sort=duration_s",
@@ -57,26 +40,33 @@ DRAGGED_PX = (250, 0)  # there and back, so that each move passes a clip in a sm
 LONGEST_WAIT_MS = 900_000
 
 
-class Visit:
-    """One run of the dashboard. `times` gets the wall and CPU time of each thing waited for."""
+class Cost(NamedTuple):
+    wall_s: float
+    cpu_s: float
+    requests: int
+    server_s: float
+    peak_gib: float
 
-    def __init__(self, page, times, link):
-        self.page, self.times, self.link = page, times, link
+
+class Visit:
+    """One run of the dashboard. `times` gets the costs of each thing waited for."""
+
+    def __init__(self, page, link, place):
+        self.page, self.link, self.place, self.times = page, link, place, defaultdict(list)
         listening = (each for each in psutil.net_connections() if each.status == psutil.CONN_LISTEN)
         self.server = psutil.Process(next(each.pid for each in listening if each.laddr.port == urlsplit(link).port))
 
     def cpu_s(self):
         return sum(self.server.cpu_times()[:2])
 
-    def peak_gib(self):
-        status = Path(f"/proc/{self.server.pid}/status").read_text()
-        return int(status.partition("VmHWM:")[2].split()[0]) / 2**20
+    def totals(self):
+        return np.array([time.perf_counter(), self.cpu_s(), len(self.place.requests), self.place.cpu_s()])
 
     @contextmanager
-    def timed(self, name):
-        began, cpu_s = time.perf_counter(), self.cpu_s()
+    def timed(self, name, before=None):
+        before = self.totals() if before is None else before
         yield
-        self.times[name].append((time.perf_counter() - began, self.cpu_s() - cpu_s))
+        self.times[name].append([*(self.totals() - before), peak_gib(self.server.pid)])
 
     def rest(self):
         """Wait until the dashboard has finished what it does after a page is drawn."""
@@ -124,12 +114,12 @@ class Visit:
         for name, query in VIEWS.items():
             self.open(f"Browse: {name}", f"browse?{query}", ".tile")
 
-    def search(self):
+    def find(self):
         self.open("Browse: the first search", "browse?q=a+bird", ".tile")
         for words in ("cars", "a+rabbit", "a+pan"):
             self.open("Browse: a further search", f"browse?q={words}", ".tile")
 
-    def edit(self):
+    def drop(self):
         page = self.page
         page.goto(f"{self.link}/browse?verdict=kept")
         self.wait_until_drawn(".tile img")
@@ -154,7 +144,7 @@ class Visit:
     def review(self):
         self.open("Review", "review", ".tile")
 
-    def others(self):
+    def report(self):
         for name, (path, selector) in PAGES.items():
             self.page.goto("about:blank")
             self.rest()
@@ -163,42 +153,18 @@ class Visit:
                 self.page.wait_for_selector(selector)
 
 
-def visit(browser, dataset, steps, times, service):
-    """Return the dashboard's peak memory in GiB."""
-    with browser.new_context(viewport={"width": 1400, "height": 900}) as window:
+def costs(dataset, steps, place):
+    """Yield the name and the median `Cost` of each thing waited for."""
+    with chromium() as browser, browser.new_context(viewport={"width": 1400, "height": 900}) as window:
         window.set_default_timeout(LONGEST_WAIT_MS)
         page = window.new_page()
-        began = time.perf_counter()
-        with nullcontext(service) if service else serving(dataset, probe="browse") as address:
-            person = Visit(page, times, f"{address}/d/{dataset.name}")
-            earlier_cpu_s = person.cpu_s() if service else 0.0
-            person.first_screen()
-            times["the first screen"].append((time.perf_counter() - began, person.cpu_s() - earlier_cpu_s))
+        at_start = np.array([time.perf_counter(), 0, len(place.requests), place.cpu_s()])
+        with serving(dataset, probe="") as address:
+            person = Visit(page, f"{address}/d/{Path(dataset).name}", place)
+            with person.timed("the first screen", at_start):
+                person.first_screen()
             for step in steps:
                 getattr(person, step)()
-            return person.peak_gib()
-
-
-def main():
-    parser = new_parser(__doc__)
-    parser.add_argument("dataset", type=lambda text: Path(text).resolve())
-    parser.add_argument("--steps", nargs="*", choices=(*STEPS, "search"), default=STEPS)
-    parser.add_argument("--rounds", type=int, default=1)
-    parser.add_argument("--release", help="a commit to compare with")
-    parser.add_argument("--service", metavar="URL")
-    args = parser.parse_args()
-    times, peaks = defaultdict(lambda: defaultdict(list)), defaultdict(list)
-    with chromium() as browser, source_of(args.release) as released:
-        codes = {"now": Path(__file__).parents[3]} | ({args.release: released} if args.release else {})
-        for _ in range(args.rounds):
-            for name, folder in codes.items():
-                with patch.dict(os.environ, PYTHONPATH=str(folder), PYTHONSAFEPATH="1"):
-                    peaks[name].append(visit(browser, args.dataset, args.steps, times[name], args.service))
-    header = ["median", *(f"{name}: {kind} s" for name in codes for kind in ("wall", "CPU"))]
-    medians = {step: [np.median(times[name][step], axis=0).round(2) for name in codes] for step in times["now"]}
-    print_table(header, ([step, *np.concatenate(values)] for step, values in medians.items()))
-    print(f"at load {os.getloadavg()[0]:.1f}; peak GiB:", {name: round(max(each), 2) for name, each in peaks.items()})
-
-
-if __name__ == "__main__":
-    main()
+    for name, times in person.times.items():
+        cost = Cost(*np.median(times, axis=0))
+        yield name, cost._replace(requests=round(cost.requests))
