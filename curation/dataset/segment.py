@@ -21,6 +21,9 @@ from curation.storage.storage import Storage
 from curation.storage.tars import TarWriter
 
 _VECTORS = ("embedding", "fingerprint", "copy_signature")
+_BUILT_IN = frozenset(CLIPS.names)
+# SQL needs the types of the lists, and `with_free_names` knows a file of today by `manual_left`.
+_ALWAYS_STORED = ("manual_left", *(each.name for each in CLIPS if pa.types.is_nested(each.type)))
 ADDED_INDEX = 10_000_000
 """Times the number of clips that a source has already, where the segments start that add further clips to it."""
 PRUNED = "pruned"
@@ -54,11 +57,26 @@ def write_segment(storage: Storage, segment: Segment) -> int:
         OSError: nothing was left under a final name that is not complete.
     """
     media, rows = media_file(f"{segment.name}.tar", segment.clips)
-    table = pa.Table.from_pylist(rows, schema=segment.schema)
+    table = pa.Table.from_pylist(rows, schema=_stored_schema(segment.schema, rows))
     storage.write(f"media/{segment.name}.tar", media)
     parquet = parquet_bytes(table)
     storage.write(f"clips/{segment.name}.parquet", parquet)
     return len(media) + len(parquet)
+
+
+def _stored_schema(schema: pa.Schema, rows: Sequence[Mapping[str, Any]]) -> pa.Schema:
+    """Leave out the built-in columns that have no value, and the descriptions of the others.
+
+    They would be most of a segment's bytes and of the time to open it. Readers take both from `CLIPS`.
+    """
+    needed = {name for row in rows for name, value in row.items() if value is not None}.union(_ALWAYS_STORED)
+    fields = []
+    for each in schema:
+        if each.name not in _BUILT_IN:
+            fields.append(each)
+        elif each.name in needed:
+            fields.append(each.remove_metadata())
+    return pa.schema(fields, schema.metadata)
 
 
 def parquet_bytes(table: pa.Table) -> bytes:

@@ -293,6 +293,7 @@ def _read_together(root: str, names: Sequence[str], schema: pa.Schema) -> pa.Tab
         with open_columns(storage, f"clips/{name}", download=True) as file:
             if not known.issuperset(file.stored.names):
                 raise OtherColumns(name)
-            return file.read(None, schema)
+            return file.read(file.stored.names, schema)
 
-    return pa.concat_tables(storage.each(read, names)).combine_chunks()
+    tables = pa.concat_tables(storage.each(read, names), promote_options="default")
+    return conformed(tables.combine_chunks(), schema)
