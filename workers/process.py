@@ -1,7 +1,8 @@
 """All stages of a job in one process: what the local executor runs."""
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Literal, NamedTuple
 
 import pyarrow as pa
@@ -30,7 +31,7 @@ class Entered(NamedTuple):
 
 
 Answer = tuple[Kind, str, dict[str, Any]] | Entered | Literal["kept", "scoring", "scored"]
-"""A message; or word that a segment waits for its batch, that the batch begins, or that it is stored."""
+"""A message; or word that a segment waits for its batch or upload, that its turn has come, or that it is stored."""
 
 
 class Gathering(NamedTuple):
@@ -52,6 +53,7 @@ class StageChain:
         gathering: Gathering | None = None,
         is_metered: bool = False,
         attempt: attempts.Attempt | None = None,
+        uploads: bool = False,
     ) -> None:
         """Create the stages.
 
@@ -60,6 +62,7 @@ class StageChain:
             gathering: lets batches span blocks.
             is_metered: it also yields `Entered`.
             attempt: what this process writes counts only until that is revoked.
+            uploads: the last stage waits for an object store. Without `gathering`, it runs beside the next segment.
         """
         if attempt is not None:
             attempts.begin(attempt)
@@ -67,6 +70,8 @@ class StageChain:
         self._gathering, self._is_metered = gathering, is_metered
         self._kept: list[pa.Table] = []
         self._clips, self._bytes, self._kept_since = 0, 0, 0.0
+        self._uploader = ThreadPoolExecutor(1) if uploads and gathering is None else None
+        self._upload: Future[pa.Table] | None = None
         if limits is not None:
             watchdog.start(limits, name)
 
@@ -75,6 +80,7 @@ class StageChain:
         block, alone = block if isinstance(block, tuple) else (block, False)
         if alone:
             yield from self._score_kept()
+            yield from self._finish_upload()
         if block is not None:
             yield from self._read(block, alone)
         yield from self._enter(None)
@@ -84,10 +90,22 @@ class StageChain:
         with watchdog.step():
             parts = _blocks(self._first(block))
         for part in watchdog.steps(parts):
-            if self._gathering is None or alone or not self._keep(part):
+            has_clips = any(clips is not None for *_, clips in messages(part))
+            if alone or not has_clips:
                 yield from self._through_stages(part)
-            else:
+            elif self._gathering is not None:
+                self._keep(part)
                 yield "kept"
+            elif self._uploader is not None:
+                part = yield from self._scored(part)
+                yield from self._finish_upload()
+                yield from self._enter(len(self._others), part)
+                self._upload = self._uploader.submit(self._stored, part)
+                yield "kept"
+            else:
+                yield from self._through_stages(part)
+            if self._upload is not None and self._upload.done():
+                yield from self._finish_upload()
             if self._is_due():
                 yield from self._score_kept()
             yield from self._enter(0)
@@ -99,17 +117,15 @@ class StageChain:
             tokens = sum(getattr(each, "tokens", 0.0) for each in self._others)
             yield Entered(stage, time.monotonic(), time.process_time(), len(segments), clips, tokens)
 
-    def _keep(self, part: pa.Table) -> bool:
-        """Keep a segment for the next batch. False for any other message."""
+    def _keep(self, part: pa.Table) -> None:
+        """Keep a segment for the next batch."""
         ((*_, clips),) = messages(part)
-        if clips is None:
-            return False
+        assert clips is not None
         if not self._kept:
             self._clips, self._bytes, self._kept_since = 0, 0, time.monotonic()
         self._kept.append(part)
         size = size_of(clips)
         self._clips, self._bytes = self._clips + size.clips, self._bytes + size.bytes
-        return True
 
     def _is_due(self) -> bool:
         if self._gathering is None or not self._kept:
@@ -124,10 +140,35 @@ class StageChain:
             yield from self._through_stages(batch)
             yield "scored"
 
+    def _finish_upload(self) -> Iterator[Answer]:
+        if self._upload is not None:
+            upload, self._upload = self._upload, None
+            yield "scoring"
+            yield from self._enter(len(self._others))
+            with watchdog.step():
+                receipts = upload.result()
+            yield from _answers(receipts)
+            yield "scored"
+
     def _through_stages(self, part: pa.Table) -> Iterator[Answer]:
-        for place, stage in enumerate(self._others, start=1):
+        part = yield from self._scored(part)
+        yield from self._enter(len(self._others), part)
+        with watchdog.step():
+            receipts = self._stored(part)
+        yield from _answers(receipts)
+
+    def _scored(self, part: pa.Table) -> Generator[Answer, None, pa.Table]:
+        """Take messages through all stages before the last."""
+        for place, stage in enumerate(self._others[:-1], start=1):
             yield from self._enter(place, part)
             with watchdog.step():
                 part = pa.concat_tables(_blocks(stage(part)))
-        for kind, uri, note, _ in messages(part):
-            yield kind, uri, note
+        return part
+
+    def _stored(self, part: pa.Table) -> pa.Table:
+        return pa.concat_tables(_blocks(self._others[-1](part)))
+
+
+def _answers(receipts: pa.Table) -> Iterator[Answer]:
+    for kind, uri, note, _ in messages(receipts):
+        yield kind, uri, note

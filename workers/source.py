@@ -95,7 +95,7 @@ class SourceActor:
             given = Given.loads(item.get("given"))
             OptOuts(uri, skips=SKIP in given.place).read_inputs(given.opt_outs())
             stored = [StoredClip(*clip) for clip in json.loads(item.get("stored") or "[]")]
-            with self._files.opened(address, item.get("dataset"), asked, given.place, pace) as (source, steps):
+            with self._files.opened(address, item, asked, given.place, pace) as (source, steps):
                 known["checksum"] = steps.checksum
                 with reporting_position(lambda note: answer_early(("position", uri, note))):
                     end = yield from self._parts(uri, source, given.with_defaults(source.columns), steps, stored)
@@ -198,7 +198,7 @@ class SourceFiles:
 
     @contextmanager
     def opened(
-        self, address: str, dataset: str | None, asked: Mapping[str, Any], place: Mapping[str, Any], pace: Pace
+        self, address: str, item: Mapping[str, Any], asked: Mapping[str, Any], place: Mapping[str, Any], pace: Pace
     ) -> Iterator[tuple[Fetched, Steps]]:
         """The file and its steps. `asked`: what the driver says after a handover; else empty.
 
@@ -206,13 +206,13 @@ class SourceFiles:
             CannotDecode, Forbidden: as `fetched` does, and for a file that opts out.
             CannotSave: the shared copy cannot be read.
         """
-        shared = asked.get("source")
+        shared, dataset = asked.get("source"), item.get("dataset")
         if self._last is None or self._last[0] != shared:
             self._last = None
             self._copy.close()
         storage, uri = Storage(dataset) if dataset else None, without_passwords(address)
         if shared is None:
-            with fetched(address, place, self._archives, pace) as source:
+            with fetched(address, place, self._archives, pace, item.get("content")) as source:
                 opt_outs = OptOuts(uri, skips=SKIP in place)
                 opt_outs.read_file(source.path, source.columns)
                 columns = {**source.columns, **opt_outs.columns()}

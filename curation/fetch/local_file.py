@@ -6,6 +6,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from fsspec.implementations.local import LocalFileSystem
@@ -39,8 +40,13 @@ class Fetched:
 
 
 @contextmanager
-def fetched(uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace | None = None) -> Iterator[Fetched]:
-    """The source itself, or a copy on this node's disk while the block runs. Raises CannotDecode, Forbidden."""
+def fetched(
+    uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace | None = None, content: bytes | None = None
+) -> Iterator[Fetched]:
+    """The source itself, or a copy on this node's disk while the block runs. Raises CannotDecode, Forbidden.
+
+    `content`: the bytes of an object that has been fetched already.
+    """
     if not is_web(uri):  # a `Guard` checks each connection
         check_allowed(uri)
     member = member_of(uri)
@@ -51,7 +57,7 @@ def fetched(uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace |
             return
     with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
         if member is None:
-            yield _copied(uri, folder, pace or Pace(), OptOuts(uri, skips=SKIP in place))
+            yield _copied(uri, folder, pace or Pace(), OptOuts(uri, skips=SKIP in place), content)
         elif member.kind == "frames":
             if "fps" not in place:
                 raise CannotDecode("no_timestamps", f"{uri}: numbered frames need a frame rate; set input.fps")
@@ -64,7 +70,7 @@ def fetched(uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace |
             yield Fetched(path)
 
 
-def _copied(uri: str, folder: str, pace: Pace, opt_outs: OptOuts) -> Fetched:
+def _copied(uri: str, folder: str, pace: Pace, opt_outs: OptOuts, content: bytes | None) -> Fetched:
     fs, path = file_system(uri)
     is_local = isinstance(fs, LocalFileSystem)
     name = os.path.basename(uri if is_local else without_query(path)) or "source"
@@ -74,6 +80,9 @@ def _copied(uri: str, folder: str, pace: Pace, opt_outs: OptOuts) -> Fetched:
         return Fetched(copy)
     if not _web_page.is_known_page(uri):
         try:
+            if content is not None:
+                Path(copy).write_bytes(content)
+                return Fetched(copy)
             if not is_web(path):
                 fs.get_file(path, copy)
                 return Fetched(copy)

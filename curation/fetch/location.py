@@ -95,6 +95,10 @@ def file_system(uri: str) -> tuple[fsspec.AbstractFileSystem, str]:
         if in_store is None:
             raise
         raise ImportError(f"{error} (Clipmill's extra `{in_store.store}`)") from error
+    if type(fs).__name__ == "S3FileSystem":
+        from curation.fetch._s3_files import S3Files
+
+        return S3Files(**fs.storage_options), str(inside)
     return _fork_safe(fs), str(inside)
 
 

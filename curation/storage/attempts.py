@@ -29,7 +29,7 @@ from curation.storage import fence as _fence
 from curation.storage.fence import OPEN, REVOKED, Fence
 from curation.storage.fence import Revoked as Revoked
 from curation.storage.storage import Storage
-from curation.storage.store_cache import afresh
+from curation.storage.store_cache import afresh, as_listed
 
 PREFIX = ".attempts-"
 SPARES = _fence.FOLDER
@@ -97,7 +97,8 @@ def claimed(storage: Storage, folder: str, confirm_lock: Callable[[], object] = 
             home.write(f"{name}/{OPEN}", b"")
         confirm_lock()
         with _fence.using([*(fence for fence in _fence.active() if fence.home != claim.home), claim]):
-            with afresh():
+            with afresh(), as_listed():
+                storage.list_tree()  # with `home`
                 revoke_runs(home, OWNER)
                 restore_lost(storage)
             yield
@@ -139,16 +140,16 @@ def restore_lost(storage: Storage) -> list[str]:
     """Put those files back, and return their names. The caller owns a part of the tree."""
     restored = []
     for name, spare in lost_files(storage).items():
-        with suppress(FileNotFoundError):  # its owner has deleted both just now
+        with afresh(), suppress(FileNotFoundError):  # its owner has deleted both just now
             storage.copy(spare, name)
             restored.append(name)
             log.warning("%s was deleted by a command that had been replaced, and is restored", storage.url(name))
     return restored
 
 
-def _keep_spares(storage: Storage, folder: str) -> None:
-    """Give a spare to each file that the revoked writers of this folder were deleting."""
-    for path in storage.files_below(folder):
+def _keep_spares(storage: Storage, files: Sequence[str]) -> None:
+    """Give a spare to each file that revoked writers were deleting, given the files of their folder."""
+    for path in files:
         if not path.endswith(_fence.NOTE):
             continue
         try:
@@ -179,8 +180,12 @@ def _delete(storage: Storage, folder: str) -> None:
     """It is not renamed first: over NFS, a worker would still reach it by its handle."""
     if not storage.is_local:
         with afresh():
-            _keep_spares(storage, folder)
+            files = storage.files_below(folder)
+            _keep_spares(storage, files)
     with afresh(), _fence.using([]):
+        if storage.is_s3:  # what a late writer has added since cannot pass its check
+            storage.remove_all(files)
+            return
         for _ in range(_DELETIONS):
             try:
                 storage.remove_tree(folder)

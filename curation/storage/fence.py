@@ -1,11 +1,13 @@
 """The writer's side of `curation.storage.attempts`. `Storage` sends each change through the writer's own folder."""
 
 import json
+import math
 import os
 import shutil
 import threading
 import uuid
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from pathlib import Path
@@ -19,6 +21,7 @@ from curation.machine import BUCKETS, mount_of
 OPEN, REVOKED = "open", ".revoked"
 _OF_THE_PROTOCOL = ("/.attempts-", "/.lease.json", "/.tmp-")  # a late deletion of these loses nothing
 _COPIES_ATOMICALLY = {"s3", "gs"}  # Azure copies in the background, and the new blob is empty meanwhile
+_SPENT_FILES, _SPENT_BYTES = 32, 16 << 20  # so many staged objects may wait, to be deleted in one request
 
 
 class Revoked(OSError):
@@ -39,6 +42,8 @@ class Fence:
             self._can_move = mount is None or mount.kind not in BUCKETS  # a rename would copy every checkpoint
         self._may_begin: bool | None = None
         self._beginning = threading.Lock()
+        self._spent: dict[str, float] = {}  # the sizes of staged objects
+        self._spending = threading.Lock()
         self.is_used = self.is_released = False
         self.spares: Spares | None = None
 
@@ -74,11 +79,15 @@ class Fence:
             self._fs.info(f"{self._run}/{OPEN}")  # `exists` would take an outage for a revocation
         except FileNotFoundError:
             return False
-        return not (self.name and self._fs.exists(self._folder + REVOKED))
+        if self.name:
+            with suppress(FileNotFoundError):
+                self._fs.cat_file(self._folder + REVOKED)  # `exists` would also look for a folder
+                return False
+        return True
 
     @contextmanager
-    def staging(self) -> Iterator[str]:
-        """Give a new path in the attempt's folder. What is left there after the block is deleted."""
+    def staging(self, size: float = math.inf) -> Iterator[str]:
+        """Give a new path in the attempt's folder. What is left there is deleted after the block, or soon."""
         if self._is_local:
             self.check()
         path = f"{self._folder}/{uuid.uuid4().hex}"
@@ -90,8 +99,20 @@ class Fence:
         finally:
             if self._is_local and os.path.isdir(path):
                 shutil.rmtree(path, ignore_errors=True)
-            with suppress(Exception):  # the end of the run deletes it too
-                self._fs.rm_file(path)
+            with self._spending:
+                self._spent[path] = size
+                is_due = len(self._spent) >= _SPENT_FILES or sum(self._spent.values()) > _SPENT_BYTES
+            if is_due:
+                self._delete_spent()
+
+    def _delete_spent(self) -> None:
+        with self._spending:
+            paths, self._spent = list(self._spent), {}
+        with suppress(Exception):  # the end of the run deletes them too
+            if len(paths) == 1:
+                self._fs.rm_file(paths[0])
+            elif paths:
+                self._fs.rm(paths)
 
     @contextmanager
     def announcing(self, paths: Sequence[str]) -> Iterator[None]:
@@ -106,7 +127,8 @@ class Fence:
                 self._fs.rm_file(note)
 
     def close(self) -> None:
-        """End the attempt, so that a run of many tasks does not collect their empty folders."""
+        """End the attempt, so that a run of many tasks does not collect their folders."""
+        self._delete_spent()
         if self._is_local:
             with suppress(OSError):
                 os.rmdir(self._folder)
@@ -139,15 +161,34 @@ def active() -> list[Fence]:
     return [fence for fence in (held if fences is None else fences) if not fence.is_released]
 
 
-def fence_for(fs: Any, path: str, *, can_stage: bool = True) -> Fence | None:
-    """Return the fence through which this path must be changed, if one covers it, and check the others."""
-    fences = [fence for fence in active() if fence.name or fence.nearness(fs, path)]
-    covering = [fence for fence in fences if can_stage and fence.covers(fs, path)]
-    nearest = max(covering, key=lambda fence: fence.nearness(fs, path), default=None)
-    for fence in fences:
+def nearest_fence(fs: Any, path: str) -> Fence | None:
+    """Return the fence through which this path must be changed, if one covers it."""
+    covering = [fence for fence in _fences_of(fs, path) if fence.covers(fs, path)]
+    return max(covering, key=lambda fence: fence.nearness(fs, path), default=None)
+
+
+def fence_for(fs: Any, path: str) -> Fence | None:
+    """Return `nearest_fence`, and check the others."""
+    nearest = nearest_fence(fs, path)
+    for fence in _fences_of(fs, path):
         if fence is not nearest:
             fence.check()
     return nearest
+
+
+def check_all(fs: Any, path: str) -> None:
+    """Raise Revoked unless the caller may change this path now. A store gets the requests at once."""
+    fences = _fences_of(fs, path)
+    if len(fences) > 1 and not isinstance(fs, LocalFileSystem):
+        with ThreadPoolExecutor(len(fences)) as pool:
+            list(pool.map(Fence.check, fences))
+        return
+    for fence in fences:
+        fence.check()
+
+
+def _fences_of(fs: Any, path: str) -> list[Fence]:
+    return [fence for fence in active() if fence.name or fence.nearness(fs, path)]
 
 
 @contextmanager
@@ -155,7 +196,7 @@ def deleting(fs: Any, paths: Sequence[str]) -> Iterator[None]:
     """Let the block delete these objects of a store, if the caller may. A folder's path ends with a slash."""
     fence = _guard(fs, paths[0])
     with fence.announcing(paths) if fence else nullcontext():
-        fence_for(fs, paths[0], can_stage=False)
+        check_all(fs, paths[0])
         for path in paths:
             for spare in spares_of(fs, path):
                 with suppress(FileNotFoundError):
@@ -163,7 +204,7 @@ def deleting(fs: Any, paths: Sequence[str]) -> Iterator[None]:
                         fs.rm(spare, recursive=True)
                     else:
                         fs.rm_file(spare)
-                fence_for(fs, path, can_stage=False)
+                check_all(fs, path)
         yield
 
 
@@ -212,8 +253,8 @@ class Spares:
         self._names: dict[str, set[str]] = {}  # by the folder of their spares
         fs.invalidate_cache()
         with suppress(FileNotFoundError):
-            for path in fs.ls(f"{root}/{FOLDER}", detail=False):
-                if path.endswith(".json"):
+            for entry in fs.ls(f"{root}/{FOLDER}/", detail=True):
+                if (path := entry["name"]).endswith(".json"):
                     self._names[path.removesuffix(".json")] = set(json.loads(fs.cat_file(path)))
 
     def of(self, path: str) -> list[str]:

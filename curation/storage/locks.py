@@ -181,7 +181,8 @@ def leased(
 
     def confirm() -> None:
         """Raise Held unless the lease is this holder's. On Azure, a predecessor can renew it late."""
-        found = _read(home)
+        with afresh():
+            found = _read(home)
         if found and found.get("id") not in (mine["id"], mine["replaces"]):
             raise Held(_said_of(found))
 
@@ -214,7 +215,8 @@ def leased(
         finally:
             over.set()
             thread.join()
-            update(lambda: home.remove(NAME))
+            with afresh():
+                update(lambda: home.remove(NAME))
 
 
 def _acquire(storage: Storage, run: str, wait: bool) -> dict[str, Any]:
@@ -222,9 +224,9 @@ def _acquire(storage: Storage, run: str, wait: bool) -> dict[str, Any]:
     mine |= {"born": _born(os.getpid()), "namespace": _namespace(), "run": run, "replaces": None}
     while (found := _read(storage)) != mine:  # a store may keep what it has reported as failed
         if not found:
-            with suppress(FileExistsError):
-                storage.create(NAME, _bytes(mine))
-                storage.create(NAME, _bytes(mine))  # only a store that ignores the condition accepts this
+            if _creates(storage, mine):
+                if not _creates(storage, mine):  # only a store that ignores the condition accepts this
+                    break
                 log.warning("%s: this store ignores If-None-Match; waiting to rule out a second run", storage.root)
                 time.sleep(_SETTLE_S)
             continue
@@ -235,6 +237,14 @@ def _acquire(storage: Storage, run: str, wait: bool) -> dict[str, Any]:
             storage.write(NAME, _bytes(mine))
             time.sleep(_SETTLE_S)
     return mine
+
+
+def _creates(storage: Storage, lease: dict[str, Any]) -> bool:
+    try:
+        storage.create(NAME, _bytes(lease))
+    except FileExistsError:
+        return False
+    return True
 
 
 def _stays_silent(storage: Storage, owner: dict[str, Any], wait: bool) -> bool:

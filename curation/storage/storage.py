@@ -10,6 +10,7 @@ The changes of a driver, worker or rank are made only while it is current (`cura
 """
 
 import errno
+import math
 import os
 import shutil
 import tempfile
@@ -19,8 +20,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext, suppress
 from contextvars import copy_context
-from functools import cache, partial
-from inspect import signature
+from functools import partial
 from pathlib import Path
 from typing import IO, Any, TypeVar
 
@@ -33,7 +33,7 @@ from curation.fetch.failures import describe_failure
 from curation.fetch.location import file_system, local_uri
 from curation.storage import store_cache
 from curation.storage.arrow_memory import arrow_file
-from curation.storage.fence import Fence, deleting, fence_for, spares_of
+from curation.storage.fence import Fence, check_all, deleting, fence_for, nearest_fence, spares_of
 from curation.storage.segment_copies import keep_copy, read_copy
 from curation.storage.store_cache import Entry, Listings
 from curation.storage.sync import make_folder, sync, sync_folder
@@ -76,6 +76,11 @@ class Storage:
     def is_local(self) -> bool:
         """Whether the tree is a folder of this machine."""
         return isinstance(self.fs, LocalFileSystem)
+
+    @property
+    def is_s3(self) -> bool:
+        """Whether the tree is on S3, which lists, copies and deletes in fewer requests than fsspec's methods do."""
+        return hasattr(self.fs, "call_s3")
 
     @property
     def uri(self) -> str:
@@ -145,7 +150,7 @@ class Storage:
         if not self.is_local and (copy := read_copy(self.url(name))) is not None:
             return copy
         with self._faults(name):
-            return bytes(self.fs.cat_file(self.path(name), **_in_one_request(self.fs.__class__)))
+            return bytes(self.fs.cat_file(self.path(name)))
 
     def _info(self, name: str) -> Entry:
         if not self._is_listed(name):
@@ -161,12 +166,17 @@ class Storage:
         if (held := self._listings()) is None:
             return False
         folder = name.rpartition("/")[0]
-        return folder not in _LARGE_FOLDERS or self.url(folder) in held
+        is_missing = self.url() in held and folder not in held[self.url()]
+        return folder not in _LARGE_FOLDERS or self.url(folder) in held or is_missing
+
+    def list_tree(self) -> None:
+        """In an `as_listed` block, list a small tree now, so that no `Storage` of a folder in it needs a request."""
+        self._listings()
 
     def _listings(self) -> Listings | None:
         """Those of the current `as_listed` block. S3 lists all folders of a small tree in one request."""
         held = None if self.is_local else store_cache.listings()
-        if held is None or self.url() in held or self.url() in _large_trees or not hasattr(self.fs, "call_s3"):
+        if held is None or self.url() in held or self.url() in _large_trees or not self.is_s3:
             return held
         bucket, prefix, _ = self.fs.split_path(f"{self.base}/")
         with suppress(OSError), self._faults(""):  # listing a folder will say what is wrong
@@ -192,11 +202,15 @@ class Storage:
         if held is None or not folder or self._entry(folder) is not None:
             self.fs.invalidate_cache()
             with self._faults(folder), suppress(FileNotFoundError):
-                entries = self.fs.ls(self.path(folder), detail=True)
+                entries = self.fs.ls(self._as_folder(folder), detail=True)
         found = {str(each["name"]).rstrip("/").rpartition("/")[2]: each for each in entries}
         if held is not None:
             held[self.url(folder)] = found
         return found
+
+    def _as_folder(self, folder: str) -> str:
+        """With a final slash, S3 is not also asked for a file of that name."""
+        return f"{self.path(folder)}/" if self.is_s3 else self.path(folder)
 
     def read_range(self, name: str, offset: int, size: int) -> bytes:
         """`size` bytes from `offset`: how a clip is taken out of its tar."""
@@ -226,8 +240,8 @@ class Storage:
                     raise
                 self._write_local(name, data)
         else:
-            with self._changing(name), self._putting(self.path(name)) as path:
-                self.fs.pipe_file(path, data := bytes(data))
+            with self._changing(name), self._putting(self.path(name), len(data := bytes(data))) as path:
+                self.fs.pipe_file(path, data)
             keep_copy(self.url(name), data)
 
     def _write_local(self, name: str, data: bytes | memoryview) -> None:
@@ -369,7 +383,7 @@ class Storage:
         """Return the paths in the tree of all files in a folder and its subfolders."""
         self.fs.invalidate_cache()
         with self._faults(folder):
-            return [path.removeprefix(f"{self.base}/") for path in self.fs.find(self.path(folder))]
+            return [path.removeprefix(f"{self.base}/") for path in self.fs.find(self._as_folder(folder))]
 
     def copy(self, old: str, new: str) -> None:
         """Copy a file, atomically. S3 does that by itself. Raises FileNotFoundError, or another OSError."""
@@ -383,7 +397,7 @@ class Storage:
     def _copy_object(self, old: str, new: str) -> None:
         """Only S3 copies by itself. Azure would do it in the background, and `new` would be empty meanwhile."""
         self.fs.invalidate_cache()
-        if hasattr(self.fs, "call_s3"):
+        if self.is_s3:
             with self._putting(new) as path:
                 self.fs.cp_file(old, path)
             return
@@ -421,18 +435,19 @@ class Storage:
     def _upload(self, file: str, path: str) -> None:
         """Azure's file system, and no other, replaces an object only when it is told to."""
         options = {"overwrite": True} if "abfs" in self.fs.protocol else {}
-        with self._putting(path) as target:
+        with self._putting(path, os.path.getsize(file)) as target:
             self.fs.put_file(file, target, **options)
 
     @contextmanager
-    def _putting(self, path: str) -> Iterator[str]:
+    def _putting(self, path: str, size: float = math.inf) -> Iterator[str]:
         """Give the path to upload an object to. Under a fence it is in the writer's folder, and is then copied."""
-        if (fence := fence_for(self.fs, path)) is None:
+        if (fence := nearest_fence(self.fs, path)) is None:
+            check_all(self.fs, path)
             yield path
         else:
-            with fence.staging() as staged:
+            with fence.staging(size) as staged:
                 yield staged
-                fence.check()
+                check_all(self.fs, path)
                 self.fs.cp_file(staged, path)
         self._write_spares(path)
 
@@ -458,7 +473,7 @@ class Storage:
     def _confirm(self, name: str) -> None:
         """Raise Revoked unless the caller may change this file now. This is for changes that cannot be staged."""
         with self._faults(name):
-            fence_for(self.fs, self.path(name), can_stage=False)
+            check_all(self.fs, self.path(name))
 
     def make_folder(self, folder: str = "") -> None:
         """Create a local folder, by default the root, if it is missing."""
@@ -481,6 +496,8 @@ class Storage:
 
     def remove_all(self, names: Sequence[str]) -> None:
         """`remove` each of these. S3 takes a thousand in one request."""
+        if not names:
+            return
         store_cache.forget_listings()
         _large_trees.discard(self.url())
         for start in range(0, len(names), _DELETED_AT_ONCE):
@@ -492,7 +509,7 @@ class Storage:
 
     def _removed_together(self, names: Sequence[str]) -> bool:
         """s3fs's own `rm` does not report the objects that the store has refused to delete."""
-        if not hasattr(self.fs, "call_s3"):
+        if not self.is_s3:
             return False
         bucket = self.fs.split_path(self.base)[0]
         objects = [{"Key": self.fs.split_path(self.path(name))[1]} for name in names]
@@ -567,13 +584,6 @@ def _by_folder(objects: dict[str, Entry]) -> dict[str, dict[str, Entry]]:
             path, _, leaf = path.rpartition("/")
             folders.setdefault(path, {})[leaf], entry = entry, {"type": "directory", "size": 0}
     return folders
-
-
-@cache
-def _in_one_request(kind: type) -> dict[str, int]:
-    """The options of `cat_file` with which newer versions of s3fs do not ask for the size first."""
-    is_s3 = hasattr(kind, "_call_s3") and "max_concurrency" in signature(kind._cat_file).parameters  # type: ignore[attr-defined]
-    return {"max_concurrency": 1} if is_s3 else {}
 
 
 def _stamp(entry: Entry) -> tuple[Any, ...]:

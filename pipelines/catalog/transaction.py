@@ -13,7 +13,7 @@ import logging
 import os
 import threading
 from collections.abc import Callable, Collection, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 
 from curation.storage.attempts import lost_files, revoke_runs
 from curation.storage.store_cache import afresh, as_listed
@@ -64,7 +64,8 @@ def transaction(
         DatasetError: there is no dataset, another process has its tables, or a merge into it is unfinished.
     """
     uri, follows = dataset.storage.uri, tables and JOB not in resumes
-    with afresh(), ExitStack() as locks:
+    is_nested = not tables and uri in _open.choices  # what was listed since is still true
+    with nullcontext() if is_nested else afresh(), ExitStack() as locks:
         if tables and uri not in _open.tables:
             locks.enter_context(tables_locked(dataset.storage))
             locks.enter_context(_among(_open.tables, uri))
@@ -75,7 +76,7 @@ def transaction(
             _migrate(dataset)
         warnings = hooks.call("after_storing", dataset) if follows else []
         yield warnings
-        if follows and dataset.storage.exists(HELD):
+        if follows and _exists(dataset, HELD):
             warnings += hooks.call("after_storing", dataset)
     for listener in LISTENERS[:]:
         listener(dataset)
@@ -126,17 +127,21 @@ def undo_late_deletions(dataset: Dataset) -> None:
             pass
 
 
+@as_listed()
 def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> None:
     revoke_runs(dataset.storage)  # a killed command can have left workers behind
     _migrate(dataset)
     finish_compaction(dataset)  # also without a plan, to delete the files that were staged for one
     if dataset.storage.exists(REMOVAL):
         show("finishing an interrupted removal")
-        hooks.call("finish_removal", dataset, show)
-    _finish_choices(dataset)
+        with afresh():
+            hooks.call("finish_removal", dataset, show)
+    if dataset.storage.exists(WRITES) or dataset.storage.exists(HELD):
+        _finish_choices(dataset)
     if dataset.storage.exists(PRUNING):
         show("finishing an interrupted prune")
-        hooks.call("finish_pruning", dataset, show)
+        with afresh():
+            hooks.call("finish_pruning", dataset, show)
     if MERGE not in resumes:
         check_finished(dataset)
 
@@ -145,7 +150,7 @@ def _migrate(dataset: Dataset) -> None:
     """A full disk must not stop a takedown or a prune. The next transaction then tries again."""
     try:
         if needs_migration(dataset):
-            with exclusive(dataset.storage):
+            with exclusive(dataset.storage), as_listed():
                 migrate(dataset.storage)
     except OSError as error:
         if error.errno not in UNWRITABLE:
@@ -167,9 +172,15 @@ def _choices_locked(dataset: Dataset) -> Iterator[None]:
     while True:
         open_for_reading(dataset, settled=True)
         with exclusive(storage):
-            if storage.uri in _open.recovering or not storage.exists(WRITES):  # else its writer has died just now
+            if storage.uri in _open.recovering or not _exists(dataset, WRITES):  # else its writer has died just now
                 yield
                 return
+
+
+@as_listed()
+def _exists(dataset: Dataset, name: str) -> bool:
+    """For a file that is mostly missing, which otherwise takes an object store two requests."""
+    return dataset.storage.exists(name)
 
 
 @contextmanager

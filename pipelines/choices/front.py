@@ -5,6 +5,7 @@ from typing import Any
 
 from curation.dataset.schema import CONTENT_ID
 from curation.dataset.video_identity import video_id
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.transaction import transaction
 from pipelines.choices.by_clip import videos_with_choices
@@ -37,6 +38,7 @@ def follow_new_clips(job: Job) -> None:
         job.progress.warn(warnings)
 
 
+@as_listed()
 def apply_marks(job: Job) -> None:
     """Make the marks that recur in a dataset overlays where the search has missed them, if the decision repairs."""
 

@@ -204,6 +204,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
         work: what is done with spec, address and display; `pipelines.api.whole_job.curate` by default.
         add: is passed to that default.
     """
+    from curation.storage.store_cache import as_listed
     from pipelines.api.whole_job import curate
     from pipelines.catalog.decisions.files import read_decision
     from pipelines.catalog.queries.preset_preview import clean_preview, tier_lines
@@ -229,6 +230,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
         note(line)
     with running(kept=f"; {KEPT}") as show, naming_odd_spaces(spec.input.uris, Refused):
         dataset = work(spec, address, show)
+    click.get_current_context().with_resource(as_listed())
     console = Console(highlight=False, markup=False, emoji=False)
     decided = read_decision(dataset, spec.decision.name)
     kept = (spec.decision.name, decided["clips"]["kept"], decided["seconds"]["kept"])

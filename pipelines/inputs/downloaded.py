@@ -10,11 +10,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.fetch import opt_out
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.tables.files import read_columns, source_of
 from pipelines.catalog.words.formatting import counted
 
 
+@as_listed()
 def overwritten_by_copies(dataset: Dataset) -> dict[str, int]:
     """Return the new sources whose clips have the URL and caption of a copy, each with its number of clips.
 

@@ -39,7 +39,7 @@ def deduplicate(job: Job) -> None:
 
     tell("compacting")
     few = _FEW_FILES if dataset.storage.is_local else _FEW_OBJECTS
-    if len(dataset.part_files("clips")) > few:  # deduplication opens every file several times
+    if len(dataset.storage.names("clips")) > few:  # deduplication opens every file several times
         compact(dataset, show=tell_clips)
     complete = near_duplicates_of(job.spec, dataset, show=tell)
     tell("compacting")
@@ -60,6 +60,7 @@ def check_whole(job: Job) -> None:
         job.progress.warn(opt_out_warnings(dataset, job.spec.decision.name))
 
 
+@as_listed()
 def decide(job: Job) -> None:
     """Apply the rules to the stored scores, and save the job's decision."""
     spec, dataset, progress = job.spec, job.dataset, job.progress
@@ -71,7 +72,7 @@ def decide(job: Job) -> None:
         if job.rules is None:
             gaps = find_gaps(spec, scores)
             fitted = without_gaps(spec, gaps)
-            with transaction(dataset):  # a person may be saving filters just now
+            with transaction(dataset), as_listed():  # a person may be saving filters just now
                 changes = SavedChanges(spec, dataset, scores, gaps)
                 changed = job_rules(fitted, scores, changes.applied_to(fitted.decision.rules))
                 record = write_decision(dataset, scores, changed, name)

@@ -18,7 +18,6 @@ from curation.scoring.plan import expensive_columns, given_by, only
 from curation.storage.store_cache import as_listed
 from curation.stored_records import NewerFormat
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.tables.unfinished import JOB
 from pipelines.errors import JobFailed, Refused
 from pipelines.inputs.downloaded import overwritten_by_copies
 from pipelines.inputs.partition import write_seen
@@ -30,7 +29,7 @@ from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.execution.outage import Outage
 from pipelines.job.execution.work import on_sources
 from pipelines.job.execution.workplace import FEW_SOURCES, Work, Workplace
-from pipelines.job.output import job_locked, job_transaction, open_output, traceless
+from pipelines.job.output import job_locked, opened_output, traceless
 from pipelines.job.preflight import check_weights
 from pipelines.job.space import ENCODED_FILES, SpaceWatch, check_space, expected_growth
 from pipelines.job.status.live import Progress, describe, told
@@ -67,8 +66,8 @@ def _way_for_photos(remarks: list[str]) -> str:
     return ". Photos are not curated; train on them with `clipmill train recipe FOLDER --from MODEL`"
 
 
-def prepare(spec: Spec, show: Show = lambda progress: None, add: bool = False) -> tuple[Dataset, Named]:
-    """All of the preflight that needs no cluster, cheapest first.
+def prepare(spec: Spec, show: Show = lambda progress: None) -> Named:
+    """Read the inputs, and do the preflight that needs neither a cluster nor the output's lock, cheapest first.
 
     Raises:
         Refused: one line for a person.
@@ -85,9 +84,9 @@ def prepare(spec: Spec, show: Show = lambda progress: None, add: bool = False) -
         raise Refused(
             f"input: no video files in {', '.join(spec.input.uris)}{why}{others}{_way_for_photos(named.remarks)}"
         )
-    with suppress(OSError):  # of an output that open_output will refuse
+    with suppress(OSError), as_listed():  # of an output that open_output will refuse
         check_weights(with_former_models(spec), fetch=True)
-    return Dataset(open_output(spec, add).root), named
+    return named
 
 
 def run_job(spec: Spec, closing_steps: Steps, address: str | None, show: Show, *, add: bool = False) -> Dataset:
@@ -101,7 +100,9 @@ def run_job(spec: Spec, closing_steps: Steps, address: str | None, show: Show, *
         curation.cluster.connection.ClusterError: Ray cannot be started or reached.
     """
     with traceless(spec), job_locked(spec.output):
-        return _curate(with_scorers(with_stored_concepts(with_preset(spec))), closing_steps, address, show, add)
+        with as_listed():
+            spec = with_stored_concepts(with_preset(spec))
+        return _curate(with_scorers(spec), closing_steps, address, show, add)
 
 
 def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, add: bool) -> Dataset:
@@ -111,9 +112,9 @@ def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, a
         remarks.append(
             f"models: turned off for the rest of this dataset: {', '.join(roles)}; earlier clips keep their values"
         )
-    dataset, named = prepare(spec, show, add)
+    named = prepare(spec, show)
     named.remarks += remarks
-    with job_transaction(dataset, resumes=[JOB]):
+    with opened_output(spec, add) as dataset:
         try:
             with written(dataset), as_listed():
                 asked = with_inputs(spec, named, dataset)
@@ -178,7 +179,7 @@ def shared_pace(pace: Pace, dataset: Dataset) -> Iterator[None]:
     """Workers learn of the pauses that servers have asked for so far. No pause outlasts its run."""
 
     def forget() -> None:
-        with suppress(OSError):
+        with suppress(OSError), as_listed():
             dataset.storage.remove_tree(NOTES)
 
     forget()

@@ -17,9 +17,10 @@ from curation.fetch.passwords import remember_spec
 from curation.fetch.store_urls import are_same
 from curation.storage import attempts, locks
 from curation.storage.storage import DESKTOP_FILES, Storage
+from curation.storage.store_cache import as_listed
 from curation.stored_records import NewerFormat
-from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.migrations.run import CREATED_FILES, read_migrated
+from pipelines.catalog.dataset import Dataset, DatasetError, is_dataset
+from pipelines.catalog.migrations.run import CREATED_FILES, note_newest_format, read_migrated
 from pipelines.catalog.tables.locks import TABLES_LOCK, tables_locked
 from pipelines.catalog.tables.unfinished import JOB
 from pipelines.catalog.transaction import transaction
@@ -46,35 +47,55 @@ _FREE_KEYS = (
 
 
 def open_output(spec: Spec, add: bool = False) -> Storage:
-    """The output folder, made the job's own by its `job.yaml`. `add`: its inputs may be others than before.
+    """Do what `opened_output` does, and release the lock."""
+    with opened_output(spec, add) as dataset:
+        return dataset.storage
+
+
+@contextmanager
+def opened_output(spec: Spec, add: bool = False) -> Iterator[Dataset]:
+    """Lock the output folder, and make it the job's own by its `job.yaml`. `add`: its inputs may be others than before.
 
     Raises:
         Refused: the folder cannot be made or written to, holds another job, or holds something else.
     """
-    storage = _output(spec)
-    try:
-        spec = with_text_detector(spec).with_input(retry_failed=False)
-        storage.make_folder()
-        if storage.exists(PARTS):
-            raise Refused(
-                f"{spec.output} is a merged dataset; curate into one of its parts or into a new folder, and add that "
-                "with `clipmill merge`"
-            )
-        is_new = not storage.exists("job.yaml")
-        if is_new and storage.is_local and not all(name.startswith(_IGNORED) for name in os.listdir(storage.path())):
-            raise Refused(f"{spec.output} is not empty and holds no job.yaml; choose another output folder")
-        with job_transaction(Dataset(storage.root), resumes=[JOB]):
-            former = _former_job(spec, storage, add)
-            if former and spec.clips.min < former.clips.min:
-                note_lowered(storage, former.clips.min, spec.clips.min)
-            remember_spec(spec.model_dump(mode="json"))
-            storage.write("job.yaml", spec.with_decision(preset=spec.decision.preset_name).as_yaml().encode())
-            store_preset(storage, spec)
-    except ValueError as error:
-        raise Refused(f"{spec.output}/job.yaml is not YAML ({error})") from None
-    except OSError as error:
-        raise Refused(f"{spec.output}: cannot write there ({error.strerror or error})") from None
-    return storage
+    dataset = Dataset(_output(spec).root)
+    with ExitStack() as lock:
+        try:
+            with as_listed():
+                _check_folder(dataset.storage)
+            lock.enter_context(job_transaction(dataset, resumes=[JOB]))
+            _store_job(with_text_detector(spec).with_input(retry_failed=False), dataset, add)
+        except ValueError as error:
+            raise Refused(f"{spec.output}/job.yaml is not YAML ({error})") from None
+        except OSError as error:
+            raise Refused(f"{spec.output}: cannot write there ({error.strerror or error})") from None
+        yield dataset
+
+
+def _check_folder(storage: Storage) -> None:
+    storage.make_folder()
+    if storage.exists(PARTS):
+        raise Refused(
+            f"{storage.root} is a merged dataset; curate into one of its parts or into a new folder, and add that "
+            "with `clipmill merge`"
+        )
+    is_new = not storage.exists("job.yaml")
+    if is_new and storage.is_local and not all(name.startswith(_IGNORED) for name in os.listdir(storage.path())):
+        raise Refused(f"{storage.root} is not empty and holds no job.yaml; choose another output folder")
+
+
+@as_listed()
+def _store_job(spec: Spec, dataset: Dataset, add: bool) -> None:
+    storage = dataset.storage
+    former = _former_job(spec, storage, add)
+    if not is_dataset(dataset):
+        note_newest_format(storage)
+    if former and spec.clips.min < former.clips.min:
+        note_lowered(storage, former.clips.min, spec.clips.min)
+    remember_spec(spec.model_dump(mode="json"))
+    storage.write("job.yaml", spec.with_decision(preset=spec.decision.preset_name).as_yaml().encode())
+    store_preset(storage, spec)
 
 
 def _former_job(spec: Spec, storage: Storage, add: bool) -> Spec | None:
@@ -162,7 +183,7 @@ def traceless(spec: Spec) -> Iterator[None]:
     So the spec may be corrected and have the same folder. Where sources are committed, the job stays.
     """
     storage, found = _output(spec), True
-    with suppress(OSError):  # open_output will say what is wrong
+    with suppress(OSError), as_listed():  # open_output will say what is wrong
         found = storage.exists("job.yaml")
     made = storage.is_local and not os.path.isdir(storage.path())
     try:
@@ -211,7 +232,9 @@ def job_locked(output: str) -> Iterator[None]:
     """Lock the job in this folder, if there is one, so that `job.yaml` stays as the block reads it. Raises Refused."""
     with ExitStack() as lock:
         with suppress(OSError, ValueError, ImportError):  # the block will say what is wrong with the folder
-            if (dataset := Dataset(output)).storage.exists("job.yaml"):
+            with as_listed():
+                has_job = (dataset := Dataset(output)).storage.exists("job.yaml")
+            if has_job:
                 lock.enter_context(job_transaction(dataset, resumes=[JOB]))
         yield
 

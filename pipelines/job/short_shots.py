@@ -19,6 +19,7 @@ import pyarrow.compute as pc
 from curation.clips.plan import StoredClip
 from curation.dataset.schema import MIN_CLIP, SOURCES, add_timings, scores_of
 from curation.dataset.steps import discard_steps
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import decision_parts, parts_in_sql
 from pipelines.catalog.tables.spill import insert, number, spilling
@@ -51,7 +52,8 @@ def add_short_shots(job: Curation) -> None:
     if shots.are_due:
         with shared_pace(job.named.pace, job.dataset):
             shots.add(job.named, job.place, first_pass(job.spec, job.dataset))
-    discard_steps(job.dataset.storage)
+    with as_listed():
+        discard_steps(job.dataset.storage)
 
 
 def sum_up_short_shots(job: Curation) -> None:

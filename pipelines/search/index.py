@@ -26,6 +26,7 @@ from curation.dataset.schema import CLIPS
 from curation.plural import plural
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset, DatasetError, is_compacted
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.search.embedding_file import (
@@ -69,14 +70,15 @@ def update_index(dataset: Dataset, *, create: bool = True) -> None:
     `create`: whether a dataset that has no index at all gets one.
     """
     storage = dataset.storage
-    storage.remove_leftovers(FOLDER)
-    stored = storage.list(FOLDER)
-    if not (create or stored):
-        return
-    names = [f"clips/{name}" for name in dataset.part_files("clips") if is_compacted(name)]
-    counts = Counter[str]()
-    for some in over_parts(_count_models, names, storage.uri, step="counting embeddings"):
-        counts.update(some)
+    with as_listed():
+        storage.remove_leftovers(FOLDER)
+        stored = storage.list(FOLDER)
+        if not (create or stored):
+            return
+        names = [f"clips/{name}" for name in dataset.part_files("clips") if is_compacted(name)]
+        counts = Counter[str]()
+        for some in over_parts(_count_models, names, storage.uri, step="counting embeddings"):
+            counts.update(some)
     files: list[EmbeddingFile] = []
     if (model := usual_model(counts)) and counts[model] > EXACT_UP_TO:
         files = worth_indexing(list(over_parts(_open, names, storage.uri, model, step="checking embeddings")))

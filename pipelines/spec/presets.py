@@ -10,6 +10,7 @@ from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG
 from curation.scorers.overlays.scorer import Overlays
 from curation.storage.storage import Storage
+from curation.storage.store_cache import as_listed
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.words.formatting import some_of
@@ -24,6 +25,7 @@ Preset = Mapping[str, Any]
 """A preset's YAML data."""
 
 
+@as_listed()
 def with_preset(spec: Spec, say: Callable[[str], object] = lambda line: None) -> Spec:
     """Add the rules of the spec's preset, for the scores that the job computes and has no rule on.
 

@@ -284,6 +284,7 @@ def _remove_unfinished(dataset: Dataset) -> None:
     delete_files(dataset.storage, [f"clips/{name}" for name in live if source_of(name) in unfinished])
 
 
+@as_listed()
 def _remove_orphans(dataset: Dataset, media: set[str]) -> None:
     """Delete the tars that neither `media` nor a merged dataset needs, and temporary files of killed writers."""
     storage = dataset.storage

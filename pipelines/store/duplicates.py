@@ -34,6 +34,7 @@ from curation.scorers.duplicates.fingerprint_format import COPY, COPY_MATCH, PAR
 from curation.scorers.duplicates.groups import threshold_of
 from curation.scorers.duplicates.signature import CERTAIN
 from curation.storage.storage import Storage
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.tables.change import Complete, new_values, unchanged
 from pipelines.catalog.tables.files import read_columns
@@ -146,12 +147,14 @@ class _Batches(Sequence[Batch]):
 
 
 def _find(dataset: Dataset, embeds: bool, show: Show) -> Complete:
-    names = dataset.part_files("clips")
-    if not names:
-        return unchanged
+    with as_listed():
+        names = dataset.part_files("clips")
+        if not names:
+            return unchanged
+        con = SourceFiles(dataset).con
     stored, live = [name for name in names if is_compacted(name)], [name for name in names if not is_compacted(name)]
     files = [[name] for name in stored] + [live[at : at + _LIVE_FILES] for at in range(0, len(live), _LIVE_FILES)]
-    con, rows = SourceFiles(dataset).con, list[int]()
+    rows = list[int]()
     for table in wide_tasks(facts, ((dataset.storage.uri, some) for some in files)):
         insert(con, "facts", table, batch=len(rows))
         rows.append(len(table))

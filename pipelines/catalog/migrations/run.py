@@ -63,7 +63,12 @@ def migrate(storage: Storage) -> None:
         if migrated is not None and migrated != stored:
             storage.write(step.file, migrated)
     if is_complete:
-        storage.write(FORMAT_FILE, json.dumps({"format": max(STEPS)}).encode())
+        note_newest_format(storage)
+
+
+def note_newest_format(storage: Storage) -> None:
+    """Record that a dataset needs no step."""
+    storage.write(FORMAT_FILE, json.dumps({"format": max(STEPS)}).encode())
 
 
 def _pending(storage: Storage) -> list[Step]:

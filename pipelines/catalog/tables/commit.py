@@ -17,6 +17,7 @@ from curation.dataset.column_writer import write_batches
 from curation.dataset.made_from import DIGESTS
 from curation.storage.attempts import restore_lost
 from curation.storage.storage import Storage
+from curation.storage.store_cache import forget_listings
 from pipelines.catalog.dataset import COMPACTION, NEW_FILES, NEXT, Dataset
 from workers.tasks import each, stop_if_abandoned
 
@@ -49,6 +50,7 @@ def replace_tables(
         digests: what `stage_file` has returned for each new file of `clips`.
         spent: further files of `clips/` to delete.
     """
+    forget_listings()  # tasks have staged files
     if lost := restore_lost(dataset.storage):  # the new files may have been made without it
         raise OSError(f"{dataset.storage.url(lost[0])} was missing for a while; run the same command again")
     plan = {"sources": sources, "delete_sources": sorted(set(dataset.part_files("sources")).difference(sources))}
@@ -81,8 +83,8 @@ def finish_compaction(dataset: Dataset) -> None:
             staged -= new
         else:
             _in_tasks(storage, _copy_to_final_names, sorted(staged & new), _COPIES_AT_ONCE)
-        delete_files(storage, [f"clips/{name}" for name in plan.get("delete", ())])
-        delete_files(storage, [f"sources/{name}" for name in plan.get("delete_sources", ())])
+        replaced = [f"clips/{name}" for name in plan.get("delete", ())]
+        delete_files(storage, replaced + [f"sources/{name}" for name in plan.get("delete_sources", ())])
         if "digests" in plan:
             storage.write(DIGESTS, "".join(f"{line}\n" for line in plan["digests"]).encode())
         storage.remove(COMPACTION)
@@ -90,7 +92,8 @@ def finish_compaction(dataset: Dataset) -> None:
 
 
 def _in_tasks(storage: Storage, work: Callable[[str, list[str]], None], names: list[str], at_once: int) -> None:
-    list(each(work, ((storage.uri, names[start : start + at_once]) for start in range(0, len(names), at_once))))
+    for _ in each(work, ((storage.uri, names[start : start + at_once]) for start in range(0, len(names), at_once))):
+        forget_listings()  # another process may have done it
 
 
 def _copy_to_final_names(root: str, names: list[str]) -> None:
@@ -106,8 +109,11 @@ def delete_files(storage: Storage, names: list[str]) -> None:
     Tasks get only those that are named for their content, because a late one must not delete a number's next file.
     """
     by_content = set(filter(_NAMED_FOR_CONTENT.search, names))
-    if numbered := [name for name in names if name not in by_content]:
-        storage.remove_all(numbered)
+    numbered = [name for name in names if name not in by_content]
+    if numbered and len(names) <= _DELETIONS_AT_ONCE:  # the same requests take the others along
+        storage.remove_all(names)
+        return
+    storage.remove_all(numbered)
     _in_tasks(storage, _delete_now, sorted(by_content), _DELETIONS_AT_ONCE)
 
 

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables._clip_files import OtherColumns, stage_clips
 from pipelines.catalog.tables.change import Change, ShowClips
@@ -34,6 +35,7 @@ def write_tables(
         without: the URIs of videos whose rows and clips are deleted.
     """
 
+    @as_listed()
     def write(trusts_schema: bool) -> set[str]:
         finish_compaction(dataset)
         sources = SourceFiles(dataset, without)

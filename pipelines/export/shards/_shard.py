@@ -195,9 +195,11 @@ def _write(
 
 def _void_index(storage: Storage, stem: str) -> None:
     """A task empties it on an object store, where a late deletion could take the index of a finished export."""
+    if not storage.exists(f"{stem}.index.parquet"):
+        return
     if storage.is_local or not is_in_attempt():
         storage.remove(f"{stem}.index.parquet")
-    elif storage.exists(f"{stem}.index.parquet"):
+    else:
         storage.write(f"{stem}.index.parquet", b"")
 
 

@@ -38,7 +38,7 @@ class _Process:
     name: str  # of its watchdog
     is_busy: bool = False
     item: str | None = None  # that it reads
-    kept: list[str] = field(default_factory=list)  # items that it has read, and whose last segments wait for a batch
+    kept: list[str] = field(default_factory=list)  # items that it has read, and whose last segments are not stored yet
     has_kept_item: bool = False  # segments of `item` wait too
     is_scoring: bool = False
     loaded: bool = False
@@ -49,17 +49,24 @@ class LocalExecutor:
 
     `spare`: the stages and the number of further processes, which start if there are more items than at first.
     `items`: how many there will be, at most.
+    `uploads`: the dataset is on an object store, so a process reads on while its last segment is stored.
     """
 
     def __init__(
-        self, stages: Sequence[Stage], number: int, spare: tuple[Sequence[Stage], int] = ((), 0), *, items: int = 0
+        self,
+        stages: Sequence[Stage],
+        number: int,
+        spare: tuple[Sequence[Stage], int] = ((), 0),
+        *,
+        items: int = 0,
+        uploads: bool = False,
     ) -> None:
         self._stages, self._spare_stages = (
             [(stage.actor, stage.arguments) for stage in some] for some in (stages, spare[0] or stages)
         )
         self._number, self._at_first, self.capacity = number, number, number + spare[1]
         self._processes: dict[Any, _Process] = {}
-        self._failed_starts, self._limits = 0, stages[0].limits
+        self._failed_starts, self._limits, self._uploads = 0, stages[0].limits, uploads
         batch = max(stage.batch for stage in stages)
         if number > 1:
             batch = min(batch, items // (_BATCHES_EACH * number))
@@ -84,7 +91,7 @@ class LocalExecutor:
     def _start(self) -> _Process:
         name = uuid4().hex
         is_metered = True
-        arguments = (self._stages, self._limits, name, self._gathering, is_metered, shared_claim())
+        arguments = (self._stages, self._limits, name, self._gathering, is_metered, shared_claim(), self._uploads)
         process = _Process(Child(StageChain, arguments), name)
         self._processes[process.child.connection] = process
         return process

@@ -23,6 +23,7 @@ from curation.weights.implementations import LOCAL_CAPTIONER
 from curation.weights.published import TRANSNETV2
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
+from pipelines.job.execution._fetch_ahead import with_small_videos
 from pipelines.job.execution.division import LEAST_GPUS, coordinators_for, coordinators_for_gpus, divided, narrowest
 from pipelines.job.execution.executor import Event, Executor, Stage, stream
 from pipelines.job.execution.local import LocalExecutor, LocalMeter
@@ -61,7 +62,6 @@ _SMALL_BYTES = 64 << 20  # minutes of video: the job is over before Ray and its 
 _SMALL_FOR_MODELS = 16 << 20
 _WITHOUT_RAY_BYTES = 1 << 30  # so little is done locally, on any machine, rather than not at all
 _RANGE_BYTES = 16 << 20  # about one range of a long HD video
-_TINY_BYTES, _MANY_ITEMS = 1 << 20, 100  # then a further process earns what its start costs
 _FEW_CPUS = 8  # up to so many processes may each hold a text detector
 _BUILT_IN_BATCH = 16  # clips: a batch of the captioners, and several of the other models
 _GPU_WAIT_S = 10.0  # for a batch to fill. A GPU that waits is free for its other models
@@ -176,6 +176,8 @@ class Workplace(ExitStack):
         with self.metering(), closing(self._executor(work, number, size)) as executor:
             self.callback(executor.close)  # after Ctrl-C nobody may resume this generator
             resources = self._spec.resources
+            if isinstance(executor, LocalExecutor):
+                items = self.enter_context(closing(with_small_videos(items)))
             for event in while_scores_succeed(stream(executor, items, resources.attempts), resources):
                 self._progress.warn(event.note.get("warnings", ()))
                 yield event
@@ -253,8 +255,10 @@ class Workplace(ExitStack):
                 processes = max(1, min(most, expected))
                 spare = work.stages(spec, pools, 1), most - processes  # for a long video's ranges
                 threads = self._cpus // processes if large or any(map(_has_slow_model, tasks)) else 1
-                processes += 0 if large else min(self._for_waiting(number), max(0, workers_in_memory() - most))
-                local = LocalExecutor(work.stages(spec, pools, threads), processes, spare, items=number)
+                uploads = not self._dataset.storage.is_local
+                local = LocalExecutor(
+                    work.stages(spec, pools, threads), processes, spare, items=number, uploads=uploads
+                )
                 self._progress.usage.follow(local.meter.read)
                 self._local_meters.append(local.meter)
                 self._show(self._progress)
@@ -278,12 +282,6 @@ class Workplace(ExitStack):
             return self._cpus
         self._progress.warn([f"{holds}, so no more are started; resources.cpus sets their number"])
         return fitting
-
-    def _for_waiting(self, items: int) -> int:
-        """Further processes, for the CPUs of those that wait for the store: with tiny videos, a third of the time."""
-        are_tiny = items >= _MANY_ITEMS and self._progress.bytes < items * _TINY_BYTES
-        is_limited = self._spec.resources.cpus is not None
-        return self._cpus // 2 if are_tiny and not is_limited and not self._dataset.storage.is_local else 0
 
     def _stages_on_ray(self, work: Work) -> list[Stage]:
         resources = self._resources()

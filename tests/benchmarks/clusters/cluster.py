@@ -36,6 +36,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.inputs.survey import survey
 from pipelines.job import curate
 from pipelines.job.execution.workplace import Work, Workplace
+from pipelines.job.output import open_output
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.spec import parse_spec
 from tests.benchmarks.clusters.sleeping import Sleeper
@@ -127,7 +128,7 @@ def run(folder: Path, times: list[tuple[float, float]], options: argparse.Namesp
             raise TimeIsUpError
 
     began = time.process_time()
-    dataset, named = curate.prepare(spec)
+    named, dataset = curate.prepare(spec), Dataset(open_output(spec).root)
     work = survey(named, dataset)
     listing = time.process_time() - began
     progress = Progress(sources=work.sources, later=work.pending)

@@ -25,11 +25,13 @@ import pyarrow.parquet as pq
 
 from curation.cluster.connection import cluster
 from curation.dataset.schema import SOURCES
+from pipelines.catalog.dataset import Dataset
 from pipelines.inputs import sources as inputs
 from pipelines.inputs.survey import survey
 from pipelines.job._inputs import pending_work
 from pipelines.job.curate import _curate_sources, prepare
 from pipelines.job.execution.workplace import Workplace
+from pipelines.job.output import open_output
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.spec import Spec, parse_spec
 from pipelines.store.commit import ROWS_PER_FILE, Committer
@@ -69,7 +71,7 @@ def write_done(folder: Path, number: int) -> None:
 def prepare_as_long_list(spec: Spec):
     """The files of a short list would each be asked for their size."""
     with patch.object(inputs, "LONG_LIST", 0):
-        return prepare(spec)
+        return Dataset(open_output(spec).root), prepare(spec)
 
 
 def work(path: Path, out: Path, answers: "SimpleQueue[str]") -> None:

@@ -66,7 +66,7 @@ def test_a_rerun_retries_internal_errors_but_not_broken_videos(tmp_path: Path, m
             patch.setattr("curation.video.remarks.film_streams", lambda container: 1 / 0)
             dataset = curate(spec)
         assert set(dataset.sources()["reason"].to_pylist()) == {"not_a_video", "internal_error"}
-        found = survey(prepare(spec)[1], dataset)
+        found = survey(prepare(spec), dataset)
         assert ([uri for uri, _ in found.todo()], found.failed) == (uris[1:], 1)
         dataset = curate(spec)
     assert set(dataset.sources()["reason"].to_pylist()) == {"not_a_video", None}

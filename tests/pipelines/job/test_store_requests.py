@@ -1,6 +1,7 @@
 """An object store gets few requests, and what a process remembers of it never hides a change."""
 
 import os
+import threading
 from collections import Counter
 from unittest.mock import Mock
 
@@ -16,13 +17,19 @@ from curation.storage.storage import Storage
 from curation.storage.store_cache import as_listed
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.tables.locks import tables_locked
 from pipelines.catalog.transaction import transaction
 from pipelines.export.shards.write import export
+from pipelines.inputs.survey import Pending
+from pipelines.job.execution._fetch_ahead import with_small_videos
 from pipelines.service.jobs.logs import LOG, log_so_far
 from pipelines.store.commit import Committer, compact
 from tests.object_store import counting
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
+from tests.workers.test_messages import segment
+from workers.process import StageChain
+from workers.wire import message, pack
 
 
 @pytest.fixture
@@ -50,13 +57,58 @@ def test_a_video_takes_two_uploads_and_an_export_few(storage, requests, tmp_path
     per_file = Counter(each.partition(" ")[2] for each in requests if "-0000." in each)
     assert sorted(per_file.values()) == [1] * 20, "the compaction reads the local copies"
     assert segment_copies.FOLDER not in os.environ
+    assert len(requests) < 450
     storage.remove_tree("shards")
     requests.clear()
     assert export(dataset, "default")["clips"] == 10
     of_the_lease = [each for each in requests if ".writing-" in each or ".spares" in each]
     assert len(requests) - len(of_the_lease) < 30
-    assert len(of_the_lease) < 60
+    assert len(of_the_lease) < 45
     assert sum("/media/" in each for each in requests) == 1
+
+
+def test_a_claimed_write_takes_three_requests_and_its_staged_copies_do_not_pile_up(storage, requests):
+    with tables_locked(storage):
+        storage.write("first", b"")
+        requests.clear()
+        storage.write("second", b"two")
+        assert [each.split()[0] for each in requests] == ["PUT", "HEAD", "PUT"]
+        for number in range(40):
+            storage.write("small", bytes([number]))
+        assert len(storage.files_below("")) < 20
+        storage.write("large", bytes(17 << 20))
+        assert len(storage.files_below("")) == 6, "four files, the lease and the claim"
+    assert sorted(storage.files_below("")) == ["first", "large", "second", "small"]
+
+
+def test_small_videos_are_fetched_ahead_and_all_others_are_left_to_their_workers(storage, requests):
+    sizes = {"a": 1, "missing": 1, "large": 1 << 30, "unknown": None, "b": 1}
+    for name in sizes.keys() - {"missing"}:
+        storage.write(name, name.encode())
+    sources = [Pending(name, size, None, "", 0, storage.url(name)) for name, size in sizes.items()]
+    items = with_small_videos((each.uri, each.block("")) for each in sources)
+    found = [(name, block.to_pylist()[0].get("content")) for name, block in items]
+    assert found == [("a", b"a"), ("missing", None), ("large", None), ("unknown", None), ("b", b"b")]
+
+
+def test_a_process_reads_on_while_its_last_segment_is_uploaded():
+    is_read = threading.Event()
+
+    def read(block):
+        if (name := block["uri"][0].as_py()) == "second":
+            is_read.set()
+        return message("segment", name, {}, pack(segment()))
+
+    def upload(part):
+        assert is_read.wait(30)
+        return message("receipt", part["uri"][0].as_py(), {})
+
+    chain = StageChain([(lambda: read, ()), (lambda: upload, ())], uploads=True)
+    blocks = [pa.table({"uri": ["first"]}), pa.table({"uri": ["second"]}), None]
+    first, *later = (list(chain((block, block is None))) for block in blocks)
+    assert first == ["kept"]
+    stored = [["scoring", ("receipt", name, {}), "scored"] for name in ("first", "second")]
+    assert later[0] + later[1] == [*stored[0], "kept", *stored[1]]
 
 
 def test_a_compaction_keeps_a_column_that_only_a_later_segment_has(storage):

@@ -1,0 +1,56 @@
+"""S3's file system, without the requests that s3fs makes to learn what the caller knows already."""
+
+import os
+from collections import deque
+from contextlib import suppress
+from inspect import signature
+from typing import Any
+
+from s3fs import S3FileSystem
+
+_SMALL_BYTES = 64 << 20  # s3fs copies a much larger object in parts
+_REMEMBERED = 256
+# Newer versions ask for an object's size first, in order to fetch it in parts.
+_WHOLE = {"max_concurrency": 1} if "max_concurrency" in signature(S3FileSystem._cat_file).parameters else {}
+
+
+class S3Files(S3FileSystem):  # type: ignore[misc]
+    """A path that ends with a slash is a folder, so no object of that name is looked for."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self._small: deque[str] = deque(maxlen=_REMEMBERED)  # the objects that it has just written
+
+    async def _ls(self, path: str, detail: bool = False, **options: Any) -> Any:
+        if options or not detail or not path.endswith("/"):
+            return await super()._ls(path, detail, **options)
+        return await self._lsdir(self._strip_protocol(path))
+
+    async def _find(self, path: str, *arguments: Any, **options: Any) -> Any:
+        if arguments or options or not path.endswith("/"):
+            return await super()._find(path, *arguments, **options)
+        return [each["name"] for each in await self._lsdir(self._strip_protocol(path), delimiter="")]
+
+    async def _cat_file(self, path: str, *arguments: Any, **options: Any) -> Any:
+        return await super()._cat_file(path, *arguments, **(_WHOLE | options))
+
+    async def _pipe_file(self, path: str, data: bytes, **options: Any) -> None:
+        await super()._pipe_file(path, data, **options)
+        if len(data) <= _SMALL_BYTES:
+            self._small.append(path)
+
+    async def _put_file(self, lpath: str, rpath: str, **options: Any) -> None:
+        await super()._put_file(lpath, rpath, **options)
+        if os.path.getsize(lpath) <= _SMALL_BYTES:
+            self._small.append(rpath)
+
+    async def _cp_file(self, path1: str, path2: str, **options: Any) -> None:
+        if path1 in self._small:
+            with suppress(OSError):  # only the usual way tells a missing object from other faults on every store
+                await self._copy_basic(path1, path2, **options)
+                self._small.append(path2)
+                return
+        await super()._cp_file(path1, path2, **options)
+
+
+S3Files._cache = S3FileSystem._cache  # a program that has new credentials clears that one
