@@ -1,7 +1,7 @@
 """What the steps around scoring cost, for `clipmill plan`.
 
 A sample cannot tell: on a few hundred clips these steps take only their time to start. So the unit costs are those of
-the benchmarks changes, many_sources, large_tables, growth, duplicates, large_decisions and first_use on one core
+the benchmarks features, many_sources, large_tables, growth, duplicates, large_decisions and first_use on one core
 (`python -m tests.benchmarks` lists them), and the sample gives the amounts.
 
 The unit costs include startup. They extrapolate linearly from tables that are a thousand times smaller than the
