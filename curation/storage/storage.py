@@ -326,8 +326,12 @@ class Storage:
             # Closing a file writes too, so this one is closed inside the block.
             with writing_scratch(file.name), open(file.name, "w+b") as opened:
                 yield opened
-            with self._changing(name):
-                self._upload(file.name, self.path(name))
+            self.upload(name, file.name)
+
+    def upload(self, name: str, file: str) -> None:
+        """Copy a file of this machine to an object store."""
+        with self._changing(name):
+            self._upload(file, self.path(name))
 
     @contextmanager
     def writing(self, name: str) -> Iterator[str]:

@@ -21,8 +21,7 @@ from curation.lists.text import encoding_of
 from curation.plural import plural
 from curation.storage.storage import REQUESTS_AT_ONCE
 from model.data.decode import CannotRead, upright_size
-from model.data.input_storage import InputStorage
-from model.data.retrying_storage import RetryingFile
+from model.data.input_storage import InputStorage, RetryingFile
 
 _SUFFIXES = {"jpg", "jpeg", "jfif", "png", "webp", "avif", "bmp", "tif", "tiff", "heic", "heif"}
 """HEIC cannot be read. It is among them so that such a photo is named, with the way out."""

@@ -44,9 +44,8 @@ from curation.storage.tars import BLOCK, parse_header, strict_tar
 from model.data.decode import measured_facts
 from model.data.faults import is_passing, retry
 from model.data.held import held_shard, list_held
-from model.data.input_storage import InputStorage, check_input
+from model.data.input_storage import InputStorage, RetryingFile, check_input
 from model.data.photos import has_photos, index_photos, is_photo_folder, photo_notes
-from model.data.retrying_storage import RetryingFile
 
 MEDIA = {
     "mp4": "video", "webm": "video", "mkv": "video", "mov": "video",

@@ -28,10 +28,9 @@ from curation.plural import agreeing, plural
 from curation.storage.storage import Storage
 from model.data.faults import is_passing
 from model.data.held import list_held
-from model.data.input_storage import InputStorage
+from model.data.input_storage import InputStorage, RetryingFile
 from model.data.origins import removed_clips
 from model.data.photos import is_photo_folder
-from model.data.retrying_storage import RetryingFile
 from model.data.shards import SCHEMA, DataError, ShardError, find_shards, folder_of, open_shard
 
 log = logging.getLogger("clipmill.train")

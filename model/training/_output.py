@@ -23,7 +23,7 @@ import torch.distributed as dist
 
 from curation.fetch.location import local_path
 from curation.storage.storage import Storage
-from model.data.retrying_storage import RetryingStorage
+from model.data.input_storage import InputStorage
 from model.training.output_lock import confirm_current, guarded
 from model.training.run_file.config_file import ConfigError
 
@@ -70,12 +70,11 @@ class StorePath:
         storage = Storage(self.url)
         for name in file_sizes(folder):
             confirm_current()
-            with storage._faults(name):
-                storage._upload(str(folder / name), storage.path(name))
+            storage.upload(name, str(folder / name))
 
     def download(self, folder: Path) -> None:
         """Copy the files from here into a local folder."""
-        storage = RetryingStorage(self.url)
+        storage = InputStorage(self.url, is_checked=False)
         for name in file_sizes(self):
             if ".." in name.split("/"):  # a legal key, which would land outside the folder
                 continue
@@ -99,12 +98,12 @@ def output_folder(output: str) -> Folder:
 
 def is_there(path: Folder) -> bool:
     """Return whether a file or folder exists."""
-    return RetryingStorage(str(path)).exists()
+    return InputStorage(str(path), is_checked=False).exists()
 
 
 def read_file(path: Folder) -> bytes:
     """Return the content of a file. Raises FileNotFoundError, or another OSError."""
-    return RetryingStorage(str(path)).read("")
+    return InputStorage(str(path), is_checked=False).read("")
 
 
 def write_file(path: Folder, data: bytes) -> None:
@@ -137,7 +136,7 @@ def remove_empty_folders(folder: Folder) -> None:
 
 def file_sizes(folder: Folder) -> dict[str, int]:
     """Bytes of every file below a folder, by its relative name."""
-    storage = RetryingStorage(str(folder))
+    storage = InputStorage(str(folder), is_checked=False)
     if isinstance(folder, Path):
         return storage.request(partial(_local_sizes, folder))
     storage.fs.invalidate_cache()  # other ranks write there too

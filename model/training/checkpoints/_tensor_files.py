@@ -39,7 +39,7 @@ from torch.futures import Future
 
 from curation.storage.storage import Storage
 from model.data.faults import retry
-from model.data.retrying_storage import RetryingStorage
+from model.data.input_storage import InputStorage
 from model.training._output import Folder, create_file
 from model.training.checkpoints.manifest import (
     CheckpointProblem,
@@ -143,7 +143,7 @@ class TensorReader(dcp.FileSystemReader):
     def __init__(self, path: Folder, manifest: Manifest, *, is_inspected: bool = False) -> None:
         """`is_inspected`: the first rank has read the metadata, so what this rank finds wrong with it is no damage."""
         super().__init__(str(path))
-        self.manifest, self._storage = manifest, RetryingStorage(str(path))
+        self.manifest, self._storage = manifest, InputStorage(str(path), is_checked=False)
         self._items: list[dcp.ReadItem] = []
         try:
             self._metadata = self._parse_metadata()

@@ -24,7 +24,6 @@ from curation.stored_records import parse_record
 from curation.url_secrets import without_secrets
 from model.data.faults import is_passing
 from model.data.input_storage import InputStorage
-from model.data.retrying_storage import RetryingStorage
 from model.data.shards import DataError, folder_of
 from model.data.table import SampleTable
 from model.training._output import Folder
@@ -58,7 +57,7 @@ class RunData:
     """The versions that the run in `output` reads. All methods raise DataError or OSError."""
 
     def __init__(self, output: Folder | str) -> None:
-        self._output = RetryingStorage(str(output))
+        self._output = InputStorage(str(output), is_checked=False)
         self._id, self.updates = uuid.uuid4().hex, 0
         self.pins: dict[DataSource, Pin] = {}
         self._earlier: list[str] = []

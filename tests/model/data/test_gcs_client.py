@@ -14,10 +14,10 @@ pytestmark = pytest.mark.quick
 # ask at the emulator too, and ends the process where it would open the channel.
 TRAINER = """
 import multiprocessing, os, sys
-from model.data.retrying_storage import RetryingStorage
+from model.data.input_storage import InputStorage
 if sys.argv[2] == "imported before":
     import gcsfs
-RetryingStorage(sys.argv[1])
+InputStorage(sys.argv[1])
 
 from gcsfs.extended_gcsfs import ExtendedGcsFileSystem
 from google.cloud.storage_control_v2 import StorageControlAsyncClient
@@ -25,7 +25,7 @@ ExtendedGcsFileSystem._serves_control_api = lambda self: True
 StorageControlAsyncClient.get_transport_class("grpc_asyncio").create_channel = staticmethod(lambda **_: os._exit(9))
 
 def read():
-    print(RetryingStorage(sys.argv[1]).read("0.tar").decode(), flush=True)
+    print(InputStorage(sys.argv[1]).read("0.tar").decode(), flush=True)
 
 read()
 decoding = multiprocessing.get_context("fork").Process(target=read)

@@ -10,7 +10,7 @@ from fsspec.implementations.local import LocalFileSystem
 
 from model.data._splits import held_out_folders
 from model.data.faults import is_passing
-from model.data.retrying_storage import RetryingStorage
+from model.data.input_storage import InputStorage
 from model.data.shards import ShardError, find_shards, member_of, open_shard, reindex
 from model.data.table import SampleTable, write_summaries
 from model.training.run_file.data_sources import sources_of
@@ -107,7 +107,7 @@ def test_one_short_answer_is_no_truncated_shard(one, monkeypatch):
 @pytest.mark.xdist_group("seaweedfs")
 @pytest.mark.long
 def test_a_shorter_shard_on_a_store_is_damaged_and_not_waited_for(any_bucket, one):
-    storage, url = RetryingStorage(any_bucket), f"{any_bucket}/0.tar"
+    storage, url = InputStorage(any_bucket), f"{any_bucket}/0.tar"
     storage.write("0.tar", one.read_bytes())
     row = open_shard(url).table.to_pylist()[-1]
     assert member_of(url, row, "media")

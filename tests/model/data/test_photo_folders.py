@@ -9,7 +9,7 @@ import pytest
 from PIL import Image
 
 from curation.fetch.input_policy import VARIABLE, InputPolicy
-from model.data.retrying_storage import RetryingStorage
+from model.data.input_storage import InputStorage
 from model.data.shards import DataError, SampleError, ShardError
 from model.training.run_file.config import DataConfig, StageConfig
 from model.training.run_file.config_file import ConfigError, parse_config
@@ -91,7 +91,7 @@ def test_a_failed_read_leaves_out_no_photo(tmp_path, monkeypatch):
         raise OSError("the mount is down")
 
     write_photos(tmp_path, 2)
-    monkeypatch.setattr(RetryingStorage, "read_range", fail)
+    monkeypatch.setattr(InputStorage, "read_range", fail)
     with pytest.raises(OSError, match="the mount is down"):
         opened(tmp_path)
 
