@@ -12,10 +12,12 @@ For the pipeline:
 A role that a profile has no model for is absent from `choices`, and `NO_MODEL` says why.
 """
 
+import gc
 import importlib
 import re
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -202,14 +204,27 @@ def load(choice: Choice, *, device: str = "cpu", **options: Any) -> Any:
     arguments: dict[str, Any] = {**implementation.options, **choice.options, **options}
     if choice.batch is not None:
         arguments["batch"] = choice.batch
-    made, name = class_of(choice), _versioned(choice)
-    has_name = hasattr(made, "name")  # that of the one file which packages carry
-    if name and not has_name:
-        arguments["name"] = name
-    model = made(weights=paths, device=device if implementation.gpu else "cpu", **arguments)
+    with _without_collections():
+        made, name = class_of(choice), _versioned(choice)
+        has_name = hasattr(made, "name")  # that of the one file which packages carry
+        if name and not has_name:
+            arguments["name"] = name
+        model = made(weights=paths, device=device if implementation.gpu else "cpu", **arguments)
     if name and has_name:
         model.name = name_of(choice)
     return model
+
+
+@contextmanager
+def _without_collections() -> Iterator[None]:
+    """Pause the garbage collector, which takes a third of the time of importing torch and a model's library."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 def class_of(choice: Choice) -> Any:

@@ -111,6 +111,13 @@ _COMMANDS_BY_TASK: dict[str, dict[str, tuple[str, str]]] = {
 }
 COMMANDS = {name: entry for commands in _COMMANDS_BY_TASK.values() for name, entry in commands.items()}
 
+_ON_A_DATASET = {
+    "curate",
+    "export",
+    *_COMMANDS_BY_TASK["Select and correct clips"],
+    *_COMMANDS_BY_TASK["Change a dataset"],
+}
+
 
 def again() -> str:
     """The command that resumes this job: the service's for one of its jobs, else the one that was given."""
@@ -123,13 +130,19 @@ def again() -> str:
 
 def _prepare_job(ctx: click.Context) -> None:
     """Shorten the start of `curate`, which is most of a job of one short video."""
-    from workers.child import collect_rarely, started_ahead
+    from workers.child import started_ahead
 
-    collect_rarely()
     options = {argument.partition("=")[0] for argument in sys.argv}
     if "--address" not in options and not is_chosen(None) and machine.cpu_count() > 1:
         has_ocr = not any(argument.endswith("scores.text=off") for argument in sys.argv)
         ctx.with_resource(started_ahead(["workers.preload_text" if has_ocr else "workers.preload"]))
+
+
+def _prepare_process() -> None:
+    """Shorten the imports, which are most of a command on a small dataset."""
+    from workers.child import collect_rarely
+
+    collect_rarely()
     from curation.dataset.arrow_alone import leave_pandas_out
 
     leave_pandas_out()
@@ -161,8 +174,11 @@ class _LazyGroup(click.Group):
             # Read when numpy is imported. OpenBLAS's threads would spin for a third of a second in each process, and
             # no matrix of the curation is large enough for them.
             os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
-        if cmd_name == "curate" and sys.argv[1:2] == [cmd_name]:  # not where another program calls the command
-            _prepare_job(ctx)
+        if sys.argv[1:2] == [cmd_name]:  # not where another program calls the command
+            if cmd_name == "curate":
+                _prepare_job(ctx)
+            if cmd_name in _ON_A_DATASET:
+                _prepare_process()
         command: click.Command = getattr(importlib.import_module(module), attribute)
         return command
 

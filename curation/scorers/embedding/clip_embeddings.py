@@ -16,6 +16,7 @@ folder in the layout of the hub: `open_clip_config.json` beside `open_clip_model
 import json
 import pickle
 from collections.abc import Sequence
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -52,14 +53,10 @@ class ClipSimilarity:
     ) -> None:
         import torch
 
-        from curation.scorers.embedding._clip_cpu import quantize_images
-
         self._model, self._tokenizer = load_open_clip(weights[0], architecture)
         self._model.to(device)
         self._device = torch.device(device)
         self._int8 = int8 and self._device.type == "cpu"
-        if self._int8:
-            quantize_images(self._model)
         self.name = name or f"clip_{architecture}"
         size = self._model.visual.image_size
         self._size_px = int(size[0] if isinstance(size, tuple | list) else size)
@@ -77,11 +74,13 @@ class ClipSimilarity:
         for frame in frames:
             check_size(frame)
 
+        tower = self._image_tower
+
         def run(batch: Sequence[NDArray[np.uint8]]) -> list[NDArray[np.float32]]:
             with torch.inference_mode():
                 pictures = torch.cat([self._pictures(frame) for frame in batch])
                 with self._autocast():
-                    features = self._model.encode_image(pictures, normalize=False)
+                    features = tower(pictures)
                 return list(torch.nn.functional.normalize(features.float(), dim=-1).cpu().numpy())
 
         return np.stack(self._images.map(run, frames)) if frames else np.zeros((0, self.dimension), np.float32)
@@ -102,6 +101,15 @@ class ClipSimilarity:
             return list(torch.nn.functional.normalize(features.float(), dim=-1).cpu().numpy())
 
         return np.stack(self._texts.map(run, texts)) if texts else np.zeros((0, self.dimension), np.float32)
+
+    @cached_property
+    def _image_tower(self) -> Any:
+        """It is prepared on first use, which a search by words never comes to."""
+        from curation.scorers.embedding._clip_cpu import quantize_images
+
+        if self._int8:
+            quantize_images(self._model)
+        return partial(self._model.encode_image, normalize=False)
 
     def _autocast(self) -> Any:
         import torch
