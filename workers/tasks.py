@@ -14,7 +14,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from itertools import chain, islice
@@ -24,6 +24,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from curation.machine import cpu_count
 from curation.storage.attempts import TASKS, Attempt, Revoked, Run, with_claims, writing_as
 from curation.storage.storage import Storage
+from curation.storage.store_cache import catch_up, forget_listings
 from workers.cpu_clock import CpuClock, count_elsewhere
 from workers.node_check import NotShared, marked, unseen
 
@@ -144,7 +145,9 @@ def each(
             trust = _trust.get()()
             markers = [*trust.markers, *(stack.enter_context(marked(writes_to)) if writes_to else ())]
             tasks = _RayTasks(function, number, memory_bytes, trust._replace(markers=markers))
-            yield from tasks.results(chain(first, calls))
+            for result in stack.enter_context(closing(tasks.results(chain(first, calls)))):
+                forget_listings()  # its task may have written
+                yield result
     else:
         yield from in_threads(local or function, chain(first, calls), local_threads)
 
@@ -157,13 +160,19 @@ def in_threads(function: Callable[..., _T], calls: Iterable[tuple[Any, ...]], nu
     abandoned = threading.Event()
     pool = ThreadPoolExecutor(number, initializer=_abandoned.set, initargs=(abandoned,))
     running: deque[Future[_T]] = deque()
+
+    def next_result() -> _T:
+        result = running.popleft().result()
+        catch_up()
+        return result
+
     try:
         for call in calls:
             running.append(pool.submit(with_claims(function), *call))
             if len(running) >= 4 * number:
-                yield running.popleft().result()
+                yield next_result()
         while running:
-            yield running.popleft().result()
+            yield next_result()
     finally:
         abandoned.set()
         pool.shutdown(cancel_futures=True)

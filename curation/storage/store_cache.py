@@ -3,8 +3,8 @@
     with as_listed():    # a page, or the plan of an export: each folder is listed once
         ...
 
-Listings are kept only in such a block, and never in a transaction. Small files are kept with the hash and time that
-the store gave them, so a file that has been replaced is never taken for its predecessor.
+Listings are kept only in such a block, and never across the taking of a lock. Small files are kept with the hash and
+time that the store gave them, so a file that has been replaced is never taken for its predecessor.
 """
 
 import time
@@ -80,6 +80,11 @@ def listings() -> Listings | None:
 def forget_listings() -> None:
     global _latest
     _latest = (time.monotonic(), {})
+    catch_up()
+
+
+def catch_up() -> None:
+    """Let the current block see what other threads of this process have changed."""
     if (block := _block.get()) and block.listings is not None:
         block.listings = _latest[1]
 

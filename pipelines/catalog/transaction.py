@@ -73,6 +73,7 @@ def transaction(
         elif not tables and uri not in _open.choices:
             locks.enter_context(_choices_locked(dataset))
             locks.enter_context(_among(_open.choices, uri))
+            locks.enter_context(as_listed())  # nobody else changes the choices now
             _migrate(dataset)
         warnings = hooks.call("after_storing", dataset) if follows else []
         yield warnings

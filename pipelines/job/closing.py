@@ -72,7 +72,7 @@ def decide(job: Job) -> None:
         if job.rules is None:
             gaps = find_gaps(spec, scores)
             fitted = without_gaps(spec, gaps)
-            with transaction(dataset), as_listed():  # a person may be saving filters just now
+            with transaction(dataset):  # a person may be saving filters just now
                 changes = SavedChanges(spec, dataset, scores, gaps)
                 changed = job_rules(fitted, scores, changes.applied_to(fitted.decision.rules))
                 record = write_decision(dataset, scores, changed, name)

@@ -11,6 +11,7 @@ from pathlib import Path
 from curation.clips.clip import Stretch
 from curation.dataset.copies import note_copy
 from curation.dataset.made_from import digest, made_from
+from curation.storage.store_cache import as_listed
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name
@@ -77,6 +78,7 @@ class Order:
     """Write all videos again, and keep no column that `columns` does not name."""
 
 
+@as_listed()
 def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) -> ExportPlan:
     """What the export would hold; nothing is written. In a folder with an earlier export it keeps to the lengths and
     sizes that are there, unless others are asked for.

@@ -50,7 +50,7 @@ def replace_tables(
         digests: what `stage_file` has returned for each new file of `clips`.
         spent: further files of `clips/` to delete.
     """
-    forget_listings()  # tasks have staged files
+    forget_listings()  # a late deletion can come at any time
     if lost := restore_lost(dataset.storage):  # the new files may have been made without it
         raise OSError(f"{dataset.storage.url(lost[0])} was missing for a while; run the same command again")
     plan = {"sources": sources, "delete_sources": sorted(set(dataset.part_files("sources")).difference(sources))}
@@ -92,8 +92,7 @@ def finish_compaction(dataset: Dataset) -> None:
 
 
 def _in_tasks(storage: Storage, work: Callable[[str, list[str]], None], names: list[str], at_once: int) -> None:
-    for _ in each(work, ((storage.uri, names[start : start + at_once]) for start in range(0, len(names), at_once))):
-        forget_listings()  # another process may have done it
+    list(each(work, ((storage.uri, names[start : start + at_once]) for start in range(0, len(names), at_once))))
 
 
 def _copy_to_final_names(root: str, names: list[str]) -> None:

@@ -10,7 +10,7 @@ from curation.machine import cpu_count
 from workers.tasks import BlockValue, each
 
 THREADS = min(4, cpu_count())
-_WIDE_TASK_BYTES = 1536 << 20  # with the worker's own process; see tests/benchmarks/large_datasets/changes.py
+_WIDE_TASK_BYTES = 1536 << 20  # with the worker's own process; see tests/benchmarks/jobs/features.py
 _WIDE_THREADS = min(2, THREADS)  # more would take one process beyond 2 GiB
 
 _T = TypeVar("_T")

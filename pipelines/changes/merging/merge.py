@@ -23,6 +23,7 @@ from curation.plural import plural
 from curation.rules.rules import RulesError
 from curation.storage import attempts
 from curation.storage.storage import DESKTOP_FILES, TEMPORARY_PREFIX, Storage
+from curation.storage.store_cache import as_listed
 from curation.weights.registry import have_one_scale
 from curation.weights.retired import mixed_version
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -124,7 +125,8 @@ def merge(
     with reading(output):
         dataset = Dataset(output)
     with written(dataset), _claimed(dataset) as before:
-        members, left_out = open_members(names, dataset.storage, before, options.partial, progress.warnings)
+        with as_listed():
+            members, left_out = open_members(names, dataset.storage, before, options.partial, progress.warnings)
         run = _Run(members, left_out, dataset, before, options, progress, show)
         spec = _spec(run)
         try:
@@ -136,9 +138,11 @@ def merge(
 
 def _merge(run: _Run, spec: Spec) -> Merged:
     dataset, progress = run.dataset, run.progress
-    rules = PartRules(run.members, dataset, progress.warnings)
+    with as_listed():
+        rules = PartRules(run.members, dataset, progress.warnings)
     sources = _chosen_sources(run)
-    choices = PartChoices(run.members, dataset, sources, progress.warnings)
+    with as_listed():
+        choices = PartChoices(run.members, dataset, sources, progress.warnings)
     progress.sources, progress.clips, copies = sources.totals()
     parts = _write_tables(run, sources, spec, before_commit=choices.hold)
     sources.close()

@@ -14,6 +14,7 @@ import pyarrow as pa
 from curation.dataset.schema import SOURCES
 from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.catalog.migrations.user_cache import delete_cached
 from pipelines.catalog.rows.journal import forget
@@ -166,12 +167,14 @@ def _clear_index(takedown: Takedown) -> None:
     update_index(takedown.dataset, create=False)
 
 
+@as_listed()
 def _clear_caches(takedown: Takedown) -> None:
     delete_cached(takedown.dataset)
     marks.forget_marks_of(takedown.dataset, takedown.seconds)
     discard_steps(takedown.dataset.storage)  # those of an interrupted job hold frames of its long videos
 
 
+@as_listed()
 def _renew_reports(takedown: Takedown) -> None:
     dataset = takedown.dataset
     for name in takedown.exports:

@@ -20,6 +20,7 @@ from curation.dataset.segment import PRUNED
 from curation.dataset.video_identity import video_ids
 from curation.fetch.member import member_of
 from curation.fetch.store_urls import last_segment, names_signed_url, spellings, unsigned
+from curation.storage.store_cache import as_listed
 from curation.storage.tars import BLOCK
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.corrected_rows import CorrectedRows, split_origins
@@ -60,6 +61,7 @@ class Source(NamedTuple):
 class Tables:
     """The dataset's current sources, their stored clips, and the clips in its shards."""
 
+    @as_listed()
     def __init__(self, dataset: Dataset) -> None:
         self._storage = storage = dataset.storage
         self._con = con = current_sources(dataset, ["duplicate_of"])
@@ -197,6 +199,7 @@ def planning(dataset: Dataset) -> Iterator[Planner]:
         yield partial(_plan, dataset, tables)
 
 
+@as_listed()
 def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
     tables.read_shards()
     edits = Edits(dataset).refresh()
