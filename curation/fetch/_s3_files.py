@@ -4,22 +4,31 @@ import os
 from collections import deque
 from contextlib import suppress
 from inspect import signature
-from typing import Any
+from typing import Any, cast
 
 from s3fs import S3FileSystem
 
 _SMALL_BYTES = 64 << 20  # s3fs copies a much larger object in parts
 _REMEMBERED = 256
-# Newer versions ask for an object's size first, in order to fetch it in parts.
-_WHOLE = {"max_concurrency": 1} if "max_concurrency" in signature(S3FileSystem._cat_file).parameters else {}
 
 
 class S3Files(S3FileSystem):  # type: ignore[misc]
     """A path that ends with a slash is a folder, so no object of that name is looked for."""
 
+    cachable = False
+
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         self._small: deque[str] = deque(maxlen=_REMEMBERED)  # the objects that it has just written
+        asks_for_size = "max_concurrency" in signature(super()._cat_file).parameters  # to fetch an object in parts
+        self._whole = {"max_concurrency": 1} if asks_for_size else {}
+
+    @classmethod
+    def like(cls, plain: S3FileSystem) -> "S3Files":
+        """Return the one that belongs to an instance of s3fs. It lasts as long as that one is in fsspec's cache."""
+        if not hasattr(plain, "for_clipmill"):
+            plain.for_clipmill = cls(**plain.storage_options)
+        return cast(S3Files, plain.for_clipmill)
 
     async def _ls(self, path: str, detail: bool = False, **options: Any) -> Any:
         if options or not detail or not path.endswith("/"):
@@ -32,7 +41,7 @@ class S3Files(S3FileSystem):  # type: ignore[misc]
         return [each["name"] for each in await self._lsdir(self._strip_protocol(path), delimiter="")]
 
     async def _cat_file(self, path: str, *arguments: Any, **options: Any) -> Any:
-        return await super()._cat_file(path, *arguments, **(_WHOLE | options))
+        return await super()._cat_file(path, *arguments, **(self._whole | options))
 
     async def _pipe_file(self, path: str, data: bytes, **options: Any) -> None:
         await super()._pipe_file(path, data, **options)
@@ -51,6 +60,3 @@ class S3Files(S3FileSystem):  # type: ignore[misc]
                 self._small.append(path2)
                 return
         await super()._cp_file(path1, path2, **options)
-
-
-S3Files._cache = S3FileSystem._cache  # a program that has new credentials clears that one

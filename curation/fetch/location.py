@@ -98,7 +98,7 @@ def file_system(uri: str) -> tuple[fsspec.AbstractFileSystem, str]:
     if type(fs).__name__ == "S3FileSystem":
         from curation.fetch._s3_files import S3Files
 
-        return S3Files(**fs.storage_options), str(inside)
+        return S3Files.like(fs), str(inside)
     return _fork_safe(fs), str(inside)
 
 
