@@ -11,8 +11,8 @@ A command or a Python program is timed with its start. CPU time is that of all i
 first, which is a job's driver. A page is timed in Chromium, from the request or the key until the answer is drawn with
 its visible images; its CPU time and memory are the dashboard's. The first screen counts from the command's start.
 
-The floor of `curate` decodes each video once, in one process. That of the others starts Python and reads the tables.
-Other load hides waiting, so run it on idle CPUs.
+The floor of `curate` decodes each video once, in one process. That of the others starts Python and reads the tables
+without their vectors. Other load hides waiting, so run it on idle CPUs.
 """
 
 import json
@@ -87,7 +87,8 @@ READING = """
 import fsspec, pyarrow.parquet as pq
 fs, root = fsspec.url_to_fs(data)
 for path in fs.ls(f"{root}/clips") + fs.ls(f"{root}/sources"):
-    pq.ParquetFile(io.BytesIO(fs.cat_file(path))).read()
+    file = pq.ParquetFile(fs.open(path), pre_buffer=True)
+    file.read([each.name for each in file.schema_arrow if not each.type.num_fields])
 """
 PIECES, PIECE_S = 10, 3
 
