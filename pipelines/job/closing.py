@@ -7,6 +7,7 @@ from pipelines.catalog.decisions.files import write_decision
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
+from pipelines.catalog.tables.files import is_written_by_job
 from pipelines.catalog.transaction import transaction
 from pipelines.errors import JobFailed
 from pipelines.export.shards.write import export
@@ -22,7 +23,7 @@ from pipelines.report.costs import CpuTime, add_cpu_time
 from pipelines.store.commit import compact
 from pipelines.store.duplicates import near_duplicates_of
 
-_FEW_FILES, _FEW_OBJECTS = 10_000, 8
+_FEW_FILES, _FEW_OBJECTS = 500, 8
 
 
 def deduplicate(job: Job) -> None:
@@ -39,7 +40,8 @@ def deduplicate(job: Job) -> None:
 
     tell("compacting")
     few = _FEW_FILES if dataset.storage.is_local else _FEW_OBJECTS
-    if len(dataset.storage.names("clips")) > few:  # deduplication opens every file several times
+    segments = sum(map(is_written_by_job, dataset.storage.names("clips")))
+    if segments > few:  # deduplication opens every file several times
         compact(dataset, show=tell_clips)
     complete = near_duplicates_of(job.spec, dataset, show=tell)
     tell("compacting")
