@@ -23,7 +23,7 @@ from pipelines.report.costs import CpuTime, add_cpu_time
 from pipelines.store.commit import compact
 from pipelines.store.duplicates import near_duplicates_of
 
-_FEW_FILES, _FEW_OBJECTS = 500, 8
+_FEW_FILES, _FEW_OBJECTS = 500, 32
 
 
 def deduplicate(job: Job) -> None:

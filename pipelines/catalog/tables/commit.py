@@ -98,8 +98,7 @@ def _in_tasks(storage: Storage, work: Callable[[str, list[str]], None], names: l
 def _copy_to_final_names(root: str, names: list[str]) -> None:
     """A task, because an object is renamed by copying it. The driver deletes the staged ones."""
     storage = Storage(root)
-    for name in names:
-        storage.copy(name, name.replace(NEXT, "", 1))
+    storage.each(lambda name: storage.copy(name, name.replace(NEXT, "", 1)), names)
 
 
 def delete_files(storage: Storage, names: list[str]) -> None:
