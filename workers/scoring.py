@@ -11,8 +11,7 @@ import cv2
 import pyarrow as pa
 
 from curation import gpu as _gpu
-from curation.dataset.extra_columns import merged_schema
-from curation.dataset.schema import clock_of
+from curation.dataset.schema import clock_of, merged_schema
 from curation.dataset.segment import Segment
 from curation.dataset.tracing import span
 from curation.rules.matching import apply_gates

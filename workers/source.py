@@ -17,8 +17,7 @@ import pyarrow as pa
 
 from curation.clips.plan import StoredClip
 from curation.dataset.entries import Given, schema_of
-from curation.dataset.extra_columns import merged_schema
-from curation.dataset.schema import CLIPS, scores_of
+from curation.dataset.schema import CLIPS, merged_schema, scores_of
 from curation.dataset.segment import Segment
 from curation.dataset.steps import CannotSave, Handover, Steps, saving
 from curation.dataset.tracing import span

@@ -83,7 +83,7 @@ class VideoInfo:
     projection: str | None = None  # of 360° video and the like, where a tag states one
     notes: tuple[Note, ...] = ()  # on the choice of audio and on the crop
     delay_s: float = 0.0  # the time that a player shows at the first frame: another stream may start earlier
-    exact_rate: Fraction | None = None  # that `pts` keep to but for their rounding: see frame_rate.py
+    exact_rate: Fraction | None = None  # that `pts` keep to but for their rounding: see timeline.py
 
     @property
     def frames(self) -> int:

@@ -22,7 +22,7 @@ _SUFFIXES = {
     "mpeg": "m2p mod mpg ps vob",
     "mpegts": "m2t m2ts mod mpeg mpg mts tod tp trp ts",
     "mpegvideo": "m1v m2v mpeg mpg mpv",
-    "nut": "webp",  # see `animated_webp`
+    "nut": "webp",  # see opening.py
     "ogg": "ogm ogv ogx",
     "rm": "rmvb",
     "yuv4mpegpipe": "y4m",

@@ -258,7 +258,7 @@ def micro_batches(global_batch: int, micro_batch: int, rank: int, world: int) ->
     """The places of the global batch that a rank works on, one array per micro-step.
 
     Micro-batch j of the global batch goes to rank j mod world: reducing after every micro-step in rank order is then
-    the same as adding all micro-batches in order on one rank (ordered_reduce.py).
+    the same as adding all micro-batches in order on one rank (step/sharding.py).
 
     Every rank gets as many micro-batches, all of one size, as FSDP2 and the compiler need. Where the batch does not
     divide, the last places lie beyond it: they are padding, which repeats samples and has no weight in the loss.

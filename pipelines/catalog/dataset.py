@@ -22,13 +22,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.dataset.column_reader import naming_damage, open_columns
-from curation.dataset.extra_columns import merged_schema
-from curation.dataset.footers import read_footer
+from curation.dataset.column_reader import naming_damage, open_columns, read_footer
 from curation.dataset.large_columns import reordered
 from curation.dataset.media import Media
 from curation.dataset.migrations import with_free_names
-from curation.dataset.schema import CLIPS, SOURCES
+from curation.dataset.schema import CLIPS, SOURCES, merged_schema
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
 from curation.stored_records import parse_record

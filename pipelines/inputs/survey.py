@@ -22,8 +22,8 @@ from curation.fetch.passwords import Passwords
 from curation.fetch.store_urls import ALIAS_PATTERN, BUCKET_PATTERN, spellings, unsigned
 from curation.url_secrets import MAY_HAVE_PASSWORD, MAY_HAVE_SECRETS, without_passwords
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.scores.score_table import connect
 from pipelines.catalog.tables.spill import enough_room
+from pipelines.catalog.tables.sql import connect
 from pipelines.inputs._given import CHANGED, Parts
 from pipelines.inputs.found import Found
 from pipelines.inputs.partition import Seen

@@ -6,8 +6,8 @@ from functools import partial
 import pyarrow as pa
 
 from curation.dataset.entries import CAPTION, types_of
-from curation.dataset.extra_columns import merged_schema
 from curation.dataset.job_inputs import JobInputs, input_folders, is_absolute
+from curation.dataset.schema import merged_schema
 from curation.fetch.location import is_glob
 from curation.fetch.opt_out import SKIP
 from curation.fetch.store_urls import distinct

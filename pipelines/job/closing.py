@@ -5,16 +5,14 @@ import shlex
 from curation.storage.store_cache import as_listed
 from pipelines.catalog.decisions.files import write_decision
 from pipelines.catalog.queries.cache import open_catalog
-from pipelines.catalog.queries.parted_scores import whole_scores
 from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 from pipelines.catalog.tables.files import is_written_by_job
 from pipelines.catalog.transaction import transaction
 from pipelines.errors import JobFailed
 from pipelines.export.shards.write import export
 from pipelines.inputs.downloaded import opt_out_warnings
-from pipelines.job._preset_rules import Gaps, find_gaps, record_left_out, without_gaps
 from pipelines.job.curate import Curation
-from pipelines.job.saved_rules import SavedChanges
+from pipelines.job.job_rules import Gaps, SavedChanges, find_gaps, record_left_out, without_gaps
 from pipelines.job.second_pass import job_rules
 from pipelines.job.steps import Job
 from pipelines.job.verify import verify
@@ -70,7 +68,7 @@ def decide(job: Job) -> None:
     job.tell("deciding")
     job.catalog = open_catalog(dataset)
     with job.catalog.lock, job.showing_parts("deciding"):
-        scores = whole_scores(job.catalog, every_score=True)
+        scores = job.catalog.now().with_all_scores()
         if job.rules is None:
             gaps = find_gaps(spec, scores)
             fitted = without_gaps(spec, gaps)

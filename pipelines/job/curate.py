@@ -35,8 +35,7 @@ from pipelines.job.space import ENCODED_FILES, SpaceWatch, check_space, expected
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job, Show
 from pipelines.spec import Spec
-from pipelines.spec.changes import roles_turned_off
-from pipelines.spec.concepts import with_stored_concepts
+from pipelines.spec.changes import roles_turned_off, with_stored_concepts
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
 from pipelines.spec.presets import with_preset
 from pipelines.store.commit import Committer, duplicate_row

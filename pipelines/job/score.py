@@ -23,9 +23,9 @@ from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_c
 from pipelines.job.curate import written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
+from pipelines.job.job_rules import saved_rules
 from pipelines.job.output import job_transaction
 from pipelines.job.preflight import check_weights
-from pipelines.job.saved_rules import saved_rules
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job, Show, Step
 from pipelines.spec import Spec

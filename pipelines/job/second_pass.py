@@ -21,10 +21,9 @@ from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.decide import TABLE, decided, resolve
-from pipelines.job._preset_rules import find_gaps, without_gaps
 from pipelines.job._stored_clips import mismatched_transcripts, score_clips, unscored_clips
 from pipelines.job.curate import Curation, deferred
-from pipelines.job.saved_rules import SavedChanges
+from pipelines.job.job_rules import SavedChanges, find_gaps, without_gaps
 from pipelines.spec import Spec
 from pipelines.store.input_changes import MADE_OF_CAPTION
 from pipelines.store.unscored import Unscored

@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, correction_of
 from curation.dataset.column_writer import with_columns
-from curation.dataset.extra_columns import conformed, merged_schema
+from curation.dataset.schema import conformed, merged_schema
 from curation.scorers.concepts import classifier
 from curation.scorers.concepts.classifier import Classifier, Description
 from curation.scorers.concepts.scorer import concept_column, is_concept

@@ -31,12 +31,12 @@ from pipelines.catalog.dataset import Dataset, DatasetError, is_compacted
 from pipelines.catalog.tables.tasks import over_parts
 from pipelines.search.embedding_file import (
     MODEL_COLUMNS,
+    PAGE,
     Batch,
     EmbeddingFile,
     count_models,
     usual_model,
 )
-from pipelines.search.pages import PAGE
 from pipelines.search.quantizer import Arrays, Codes, Quantizer
 
 FOLDER = "cache/search"

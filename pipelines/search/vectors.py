@@ -16,7 +16,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.extra_columns import conformed
+from curation.dataset.schema import conformed
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.embedding.scorer import FRAMES
 from curation.storage.storage import Storage

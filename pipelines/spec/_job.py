@@ -16,8 +16,7 @@ from pydantic import (
 )
 
 from curation.dataset.entries import CAPTION, schema_of
-from curation.dataset.extra_columns import merged_schema
-from curation.dataset.schema import FOUND
+from curation.dataset.schema import FOUND, merged_schema
 from curation.fetch.passwords import hidden_in_spec
 from curation.rules.columns import BUILT_IN, WITHOUT_COLUMN, filterable
 from curation.rules.repairs import OVERLAYS

@@ -30,8 +30,7 @@ import pyarrow.compute as pc
 from curation.dataset.schema import CLIPS
 from curation.scorers.duplicates import neighbours
 from curation.scorers.duplicates.fingerprint import as_similarity
-from curation.scorers.duplicates.fingerprint_format import COPY, COPY_MATCH, PARTIAL_MATCH, SAME
-from curation.scorers.duplicates.groups import threshold_of
+from curation.scorers.duplicates.groups import COPY, COPY_MATCH, PARTIAL_MATCH, SAME, threshold_of
 from curation.scorers.duplicates.signature import CERTAIN
 from curation.storage.storage import Storage
 from curation.storage.store_cache import as_listed

@@ -11,8 +11,7 @@ import pyarrow.compute as pc
 
 from curation.clips.spans import id_with_spans
 from curation.dataset.entries import CAPTION, INHERITED_TYPE, Given, schema_of
-from curation.dataset.extra_columns import conformed, merged_schema
-from curation.dataset.schema import CLIPS, CONTENT_ID
+from curation.dataset.schema import CLIPS, CONTENT_ID, conformed, merged_schema
 from curation.fetch import web_page
 from curation.fetch.location import is_web
 from curation.fetch.member import Entry, Time, seconds_at

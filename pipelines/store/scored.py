@@ -15,8 +15,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.dataset.column_reader import naming_damage
-from curation.dataset.extra_columns import conformed, merged_schema
-from curation.dataset.schema import SOURCES, add_timings
+from curation.dataset.schema import SOURCES, add_timings, conformed, merged_schema
 from curation.dataset.segment import parquet_bytes
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage

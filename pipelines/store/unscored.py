@@ -18,8 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, JOB_FINDINGS, correction_of
-from curation.dataset.extra_columns import merged_schema
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CLIPS, merged_schema
 from curation.dataset.segment import Segment
 from curation.scorers.captions.kinds import CAPTIONS
 from curation.scorers.transcript.writing import MATCHED_TO, Writing, prevailing

@@ -26,10 +26,6 @@ from pipelines.catalog.rows.corrected_values import delivered_columns
 from pipelines.export.kept import secrets_warning
 from pipelines.trainers import sizes
 from pipelines.trainers._masks import Still, name_part, still_mask
-from pipelines.trainers._shared_sizes import NO_SHARED_SIZE as NO_SHARED_SIZE
-from pipelines.trainers._shared_sizes import TINY as TINY
-from pipelines.trainers._shared_sizes import TOO_SMALL as TOO_SMALL
-from pipelines.trainers._shared_sizes import Shape, Sizing, size_notes
 from pipelines.trainers._template import Piece, Template
 from pipelines.trainers.captions import Captioner
 from pipelines.trainers.kept import Kept, open_kept
@@ -44,7 +40,7 @@ from pipelines.trainers.lengths import (
     placed,
     with_lengths_for_speech,
 )
-from pipelines.trainers.sizes import Size
+from pipelines.trainers.sizes import Shape, Size, Sizing, size_notes
 from pipelines.trainers.target import AS_CUT, Bucket, Model
 
 _COLUMNS = (

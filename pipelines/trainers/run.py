@@ -15,7 +15,7 @@ from curation.storage.store_cache import as_listed
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name
-from pipelines.catalog.migrations.trainer_folders import FIXED
+from pipelines.catalog.migrations.outside import FIXED
 from pipelines.catalog.outputs import RemovalWatch, despite_removals
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.split import TRAIN
@@ -25,13 +25,12 @@ from pipelines.trainers._input_columns import chosen_columns
 from pipelines.trainers._notes import notes
 from pipelines.trainers._owners import clip_id_of, removed_clips
 from pipelines.trainers._piece_captions import roles_for
-from pipelines.trainers._shared_sizes import Sizing
 from pipelines.trainers._template import OF_MODEL, Template
 from pipelines.trainers.captions import captioner, generated_kind
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.lengths import Lengths
 from pipelines.trainers.plan import ExportPlan, Fixed, FixedFile, NothingKept, plan
-from pipelines.trainers.sizes import Size
+from pipelines.trainers.sizes import Size, Sizing
 from pipelines.trainers.target import MODELS, Model, Trainer
 from pipelines.trainers.write import Record, Written, open_folder, write
 

@@ -30,7 +30,7 @@ from curation.stored_records import NewerFormat, parse_record
 from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.inputs import read_job_inputs
-from pipelines.catalog.migrations.trainer_folders import FIXED, migrated_folder
+from pipelines.catalog.migrations.outside import FIXED, migrated_folder
 from pipelines.catalog.outputs import RemovalWatch
 from pipelines.catalog.tables.media import stored_media
 from pipelines.catalog.words.spreadsheet import cells
@@ -50,8 +50,8 @@ from pipelines.trainers._input_columns import write_input_columns
 from pipelines.trainers._masks import mask_name, write_masks
 from pipelines.trainers._owners import Owner, clip_id_of
 from pipelines.trainers._piece_captions import PieceCaptions
-from pipelines.trainers._shared_sizes import Sizing
 from pipelines.trainers.plan import ExportPlan, LeftOut, Planned
+from pipelines.trainers.sizes import Sizing
 from pipelines.trainers.target import Bucket, Trainer
 from workers.rendering import rendered
 from workers.tasks import each, threads

@@ -15,8 +15,8 @@ from model.data.origins import latents_note
 from pipelines.catalog.rows.corrected_rows import read_footage
 from pipelines.dashboard.run.folder import RunFolder
 from pipelines.inputs.partition import hashes_secrets, read_seen
+from pipelines.job.job_rules import read_job_filters
 from pipelines.job.lowered_minimum import read_lowered
-from pipelines.job.saved_rules import read_job_filters
 from pipelines.job.status.live import Progress, describe, read_live
 from pipelines.report.usage import Usage, add_usage, read_usage
 

@@ -13,7 +13,7 @@ import pytest
 import clipmill
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.shards.update import update
-from pipelines.job.saved_rules import filters_in
+from pipelines.job.job_rules import filters_in
 from tests.model.training.training_shards import encode
 from tests.pipelines.job.in_process import in_process
 from tests.stored.answers import approximately, of_dataset, of_shards, of_trainer_folder, run

@@ -10,7 +10,7 @@ import yaml
 import clipmill
 from curation.plural import plural
 from curation.rules import presets
-from pipelines.job.saved_rules import filters_in
+from pipelines.job.job_rules import filters_in
 from pipelines.spec import parse_spec
 from pipelines.spec.former_models import with_former_models
 from tests.pipelines.job.in_process import in_process

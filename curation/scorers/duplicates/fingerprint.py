@@ -9,7 +9,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.duplicates.fingerprint_format import COPY, SAME, SIZE, STILL
+from curation.scorers.duplicates.groups import COPY, SAME, SIZE, STILL
 from curation.scorers.overlays.bars import Luma
 
 _SIDE = 32

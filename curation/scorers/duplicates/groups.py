@@ -1,10 +1,13 @@
-"""The vector by which a clip is compared with others, and the cosine from which two are near-duplicates."""
+"""What deciding needs to know of fingerprints and embeddings, without the libraries that make them."""
 
 from functools import reduce
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
+
+# ----------------------------------------------------------------------------------------------------------------------
+# The vector by which a clip is compared with others, and the cosine from which two are near-duplicates.
 
 THRESHOLDS = {"conse": 0.93, "clip_vit_b32": 0.93, "clip": 0.95, "siglip2": 0.93}
 """Cosine from which two clips are duplicates, by how the embedding model's name begins.
@@ -29,3 +32,18 @@ def clip_vectors(embeddings: NDArray[np.floating[Any]]) -> NDArray[np.float32]:
     frames = np.asarray(embeddings, np.float32).swapaxes(0, 1)
     mean = reduce(np.add, frames) / np.float32(len(frames))  # numpy's own mean takes several times as long
     return mean / np.maximum(np.linalg.norm(mean, axis=1, keepdims=True), 1e-12)
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# What the numbers of a fingerprint mean. Deciding reads them, and must not need the libraries that compute them.
+
+SIZE = 128
+STILL = 96
+"""The first numbers describe the mean frame; the others say how it changes."""
+SAME = 0.8
+"""Cosine above which two clips show the same view. Among 104 clips of the tuning videos, different videos stay below
+0.5; the margin is for datasets of millions."""
+COPY = 0.95
+"""The lowest `near_duplicate` score of a clip whose fingerprint matches: a duplicate for every embedding model."""
+PARTIAL_MATCH, COPY_MATCH = "partial", "copy"
+"""The values of `nearest_match`."""

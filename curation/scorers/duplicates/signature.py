@@ -13,7 +13,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.duplicates.fingerprint_format import COPY
+from curation.scorers.duplicates.groups import COPY
 
 _TIMES, _SIDE = 12, 8  # coefficients along time, and along each side
 _KEY_SIDE = 5  # a crop by a tenth leaves little of the higher frequencies in place

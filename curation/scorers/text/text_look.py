@@ -25,7 +25,7 @@ SURELY = 0.6
 blurred line that covers 16 % of the frame."""
 
 LOOK_PX = 384 * 216
-"""Pixels of a frame for the look. Text that is too small for it: see `_small_print.py`."""
+"""Pixels of a frame for the look. Text that is too small for it: see the end of this file."""
 
 GLANCE_PX = 288 * 162
 """Pixels of a frame for the glance before the look, which costs half as much and ends it for most film. In 117 real

@@ -22,7 +22,7 @@ from curation.clips.clean_range import clean_range, range_columns
 from curation.clips.correction import CORRECTION, MANUAL_CROP, PART, WHOLE_FRAME, Correction, Footage
 from curation.clips.delivery import CROP_SUBJECT, plan_delivery
 from curation.clips.mask import OVERLAY_BOXES
-from curation.dataset.extra_columns import conformed
+from curation.dataset.schema import conformed
 from curation.dataset.segment import PRUNED
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import SCORED_ON

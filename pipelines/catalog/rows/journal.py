@@ -33,7 +33,7 @@ from pipelines.catalog.words.formatting import clip_count, some_of
 CAPTION, TRANSCRIPT, TAG = "caption", "transcript", "tag:"
 CONCEPT, YES = "concept:", "yes"
 FOOTAGE, CROP = "footage", "crop"
-OVERLAY = "overlay:"  # see `corrected_overlays`
+OVERLAY = "overlay:"  # see corrected_values.py
 JUDGED_CROP = "judged_crop"  # rules judge the overlays in this clip's crop; an earlier release's crops lack it
 REVIEWED = "reviewed:"  # before the verdict that a person has confirmed
 SUBJECT, VIDEO, AUDIT = NOTES = "subject", "video:", "audit:"

@@ -19,8 +19,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from curation.dataset.column_reader import read_footer
 from curation.dataset.column_writer import write_batches
-from curation.dataset.footers import read_footer
 from curation.dataset.migrations import with_free_names
 from pipelines.catalog.dataset import NEXT, Dataset
 from pipelines.catalog.rows.parts import ClipPart

@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.footers import FOOTERS
+from curation.dataset.column_reader import FOOTERS
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.memory_cache import MemoryCache
 from curation.storage.storage import Storage

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from curation.dataset import schema
 from curation.dataset.column_reader import ColumnReader, naming_damage
-from curation.dataset.extra_columns import merged_schema
+from curation.dataset.schema import merged_schema
 from curation.errors import NO_AUDIO
 from curation.rules.rules import Frames
 from pipelines.catalog.tables.tasks import THREADS

@@ -16,8 +16,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.column_reader import open_columns
 from curation.dataset.column_writer import BATCH_ROWS
-from curation.dataset.extra_columns import conformed, merged_schema
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CLIPS, conformed, merged_schema
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.tables.change import Change, Complete, FileContents, ShowClips, media_of, unchanged

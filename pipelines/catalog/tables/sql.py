@@ -17,9 +17,8 @@ import numpy as np
 import pyarrow as pa
 
 from curation.dataset import schema
-from curation.dataset.column_reader import SchemaError, check_version, without_halves
-from curation.dataset.extra_columns import merged_schema
-from curation.dataset.footers import read_footer
+from curation.dataset.column_reader import SchemaError, check_version, read_footer, without_halves
+from curation.dataset.schema import merged_schema
 
 _SQL_TYPES = {
     pa.string(): "VARCHAR",

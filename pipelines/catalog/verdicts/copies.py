@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.rules.sampling_rules import COPIES, SPLIT
-from curation.scorers.duplicates.fingerprint_format import COPY, COPY_MATCH, SAME, SIZE, STILL
+from curation.scorers.duplicates.groups import COPY, COPY_MATCH, SAME, SIZE, STILL
 from pipelines.catalog.scores.by_part import clips_where
 from pipelines.catalog.scores.clip_ids import places_of_ids, with_ids
 from pipelines.catalog.scores.clip_set import ClipSet

@@ -37,7 +37,7 @@ from pipelines.choices.footage.record import read_records
 from pipelines.choices.footage.rule import COLUMN, DECISION, DROP, SET, Conflict, PlacedClip, VideoChoices, without
 from pipelines.choices.joined_columns import columns_joined_here, store_corrected_columns
 from pipelines.choices.writes import write
-from pipelines.job.saved_rules import filters_in
+from pipelines.job.job_rules import filters_in
 from pipelines.spec import Spec
 from pipelines.spec.presets import version_in
 

@@ -8,8 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.entries import MARK, TYPES
-from curation.dataset.extra_columns import conformed, merged_schema
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CLIPS, conformed, merged_schema
 from curation.dataset.segment import PRUNED
 from curation.scoring.column import SCORED_ON
 from pipelines.catalog.dataset import Dataset

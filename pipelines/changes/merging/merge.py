@@ -34,7 +34,7 @@ from pipelines.catalog.tables.commit import finish_compaction, replace_tables
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.catalog.tables.unfinished import JOB, MERGE
 from pipelines.catalog.words.formatting import some_of
-from pipelines.changes.merging import _additions
+from pipelines.changes.merging import _clips
 from pipelines.changes.merging._choices import PartChoices, PartRules
 from pipelines.changes.merging._clips import StagedClips, stage_clips
 from pipelines.changes.merging._members import Member, open_members, reading
@@ -53,8 +53,7 @@ from pipelines.job.steps import Job, Show
 from pipelines.search import front as search
 from pipelines.search.examples import copy_files
 from pipelines.spec import Spec, parse_spec
-from pipelines.spec.changes import resolve
-from pipelines.spec.concepts import with_concepts_of
+from pipelines.spec.changes import resolve, with_concepts_of
 from pipelines.store.commit import compact
 from pipelines.store.dependents import register
 from pipelines.store.duplicates import near_duplicates_of
@@ -285,10 +284,10 @@ def _write_tables(
     storage.write("job.yaml", spec.as_yaml().encode())
     write_job_inputs(storage, inputs)
     before_commit()
-    storage.remove(_additions.NAME)
+    storage.remove(_clips.NAME)
     replace_tables(dataset, staged.names, staged.digests, source_files)
-    _additions.remember(dataset, members, staged.files)
-    models = (_additions.models_of(list(files.values())) for files in staged.files)
+    _clips.remember(dataset, members, staged.files)
+    models = (_clips.models_of(list(files.values())) for files in staged.files)
     parts = tuple(replace(member.part, models=its) for member, its in zip(members, models, strict=True))
     write_parts(storage, merged := Parts(parts, copied, run.left_out))
     return merged

@@ -16,7 +16,7 @@ from curation.dataset.segment import parquet_bytes
 from curation.dataset.steps import discard_steps
 from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import SCORED, Dataset
-from pipelines.catalog.migrations.user_cache import delete_cached
+from pipelines.catalog.migrations.outside import delete_cached
 from pipelines.catalog.rows.journal import forget
 from pipelines.catalog.tables.change import Change, Complete, unchanged
 from pipelines.catalog.tables.commit import finish_compaction

@@ -3,7 +3,6 @@
 import hashlib
 import io
 import json
-import tarfile
 import zlib
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
@@ -23,8 +22,9 @@ from curation.errors import CannotDecode
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.attempts import is_in_attempt
 from curation.storage.storage import Storage
+from curation.storage.tars import BLOCK, TarWriter
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.tables.media import BLOCK, checked_member, stored_media, why
+from pipelines.catalog.tables.media import checked_member, stored_media, why
 from pipelines.export.shards._encoded import KEY, encoding_key, has_encoded, read_encoded
 from pipelines.export.shards._plans import Spilled
 from pipelines.export.shards._samples import RELATIVE, Sample, meta_of_file
@@ -151,7 +151,7 @@ def _write(
     own = []
     with (
         storage.new_file(f"{stem}.tar") as file,
-        tarfile.open(fileobj=(counted := _Counting(file)), mode="w|", format=tarfile.USTAR_FORMAT) as tar,  # type: ignore[call-overload]
+        TarWriter(file) as tar,
         closing(fetch(dataset, samples, limits)) as fetched,
     ):
         for sample, data in zip(samples, fetched, strict=True):
@@ -169,18 +169,15 @@ def _write(
             row = {key: sample.row[key] for key in ("clip_id", "duration_s", "frames")} | _selected_by(json.loads(meta))
             row[KEY] = encoding_key(sample)
             for kind, content in (("mp4", data), ("json", meta), ("txt", sample.caption)):
-                member = tarfile.TarInfo(f"{clip_id}.{kind}")
-                member.size, member.mode, member.mtime = len(content), 0o644, 0
-                row |= {f"{kind}_offset": tar.offset + BLOCK, f"{kind}_size": len(content)}
+                row |= {f"{kind}_offset": tar.add(f"{clip_id}.{kind}", content), f"{kind}_size": len(content)}
                 row[f"{kind}_crc32"] = zlib.crc32(content)
-                tar.addfile(member, io.BytesIO(content))
             rows.append(row)
             if not sample.delivery.is_stored:
                 written(len(rows))
             us += round(sample.row["duration_s"] * 1e6)
         _void_index(storage, stem)  # only now: an interrupted export keeps the clips that it had encoded
     leaf = stem.rpartition("/")[2]
-    entry = {"url": f"{leaf}.tar", "nsamples": len(rows), "filesize": counted.size}
+    entry = {"url": f"{leaf}.tar", "nsamples": len(rows), "filesize": tar.size}
     entry |= {"seconds": us / 1e6, "index": f"{leaf}.index.parquet"}
     table = pa.Table.from_pylist(rows, INDEX)
     notes = {"clipmill_plan": digest, "clipmill_shard": json.dumps(entry | {"errors": failed})}
@@ -209,17 +206,6 @@ def _selected_by(values: dict[str, Any]) -> dict[str, Any]:
         values["elevation_deg"] = None
     captions = [key for key, text in values.items() if key.startswith("caption_") and text and isinstance(text, str)]
     return {key: values.get(key) for key in _SELECTED_BY} | {"captions": captions, "video": video_id(values)}
-
-
-class _Counting:
-    """A file that only writes, for tarfile's stream mode."""
-
-    def __init__(self, file: Any) -> None:
-        self._file, self.size = file, 0
-
-    def write(self, data: bytes) -> None:
-        self._file.write(data)
-        self.size += len(data)
 
 
 # ----------------------------------------------------------------------------------------------------------------------

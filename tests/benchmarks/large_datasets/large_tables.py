@@ -26,8 +26,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset import shard_summary
-from curation.dataset.extra_columns import conformed
-from curation.dataset.schema import CLIPS, SOURCES
+from curation.dataset.schema import CLIPS, SOURCES, conformed
 from curation.dataset.segment import parquet_bytes
 from curation.scorers.duplicates.neighbours import MATCH, PER_CLUSTER, centroids_in_groups
 from curation.storage.storage import Storage

@@ -24,11 +24,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from curation.dataset.extra_columns import conformed
-from curation.dataset.schema import SOURCES
+from curation.dataset.schema import SOURCES, conformed
 from curation.dataset.segment import parquet_bytes
 from curation.scorers.duplicates import signature
-from curation.scorers.duplicates.fingerprint_format import SIZE
+from curation.scorers.duplicates.groups import SIZE
 from pipelines.catalog.dataset import Dataset
 from pipelines.store.commit import ROWS_PER_FILE, compact
 from pipelines.store.duplicates import _find

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from curation.dataset.column_writer import with_columns, write_batches
-from curation.dataset.extra_columns import conformed, merged_schema
+from curation.dataset.schema import conformed, merged_schema
 from curation.dataset.segment import parquet_bytes
 
 pytestmark = pytest.mark.quick

@@ -6,8 +6,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from curation.dataset.column_reader import ColumnReader, naming_damage
-from curation.dataset.footers import FOOTERS, open_parquet, read_footer
+from curation.dataset.column_reader import FOOTERS, ColumnReader, naming_damage, open_parquet, read_footer
 from curation.dataset.segment import parquet_bytes
 
 pytestmark = pytest.mark.quick

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset.segment import PRUNED
-from curation.scorers.duplicates.fingerprint_format import SIZE
+from curation.scorers.duplicates.groups import SIZE
 from tests.synthetic import Row, make_dataset
 
 CLIPS, VIDEOS = 120, 20

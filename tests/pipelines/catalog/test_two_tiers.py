@@ -11,7 +11,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.preset_preview import tier_lines
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.view import View, read_rules, read_view, write_rules
-from pipelines.job._preset_rules import Gaps, without_gaps
+from pipelines.job.job_rules import Gaps, without_gaps
 from pipelines.job.second_pass import _cheap, job_rules
 from pipelines.spec import parse_spec
 from pipelines.spec.presets import with_preset

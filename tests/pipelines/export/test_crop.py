@@ -31,7 +31,7 @@ from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.queries.preset_preview import clean_preview
 from pipelines.catalog.verdicts.stale import recorded
 from pipelines.job import closing
-from pipelines.job.saved_rules import saved_rules
+from pipelines.job.job_rules import saved_rules
 from pipelines.job.status.live import Progress
 from pipelines.job.steps import Job
 from pipelines.report.page import write_report

@@ -11,8 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from curation.dataset.column_writer import BATCH_ROWS, write_batches
-from curation.dataset.extra_columns import conformed
-from curation.dataset.schema import CLIPS, SOURCES
+from curation.dataset.schema import CLIPS, SOURCES, conformed
 from curation.dataset.segment import PRUNED
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of

@@ -10,7 +10,7 @@ from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.migrations.run import FORMAT_FILE
 from pipelines.errors import Refused
-from pipelines.job.saved_rules import NAME, saved_rules
+from pipelines.job.job_rules import NAME, saved_rules
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import end_before_decision, job, write_short_films
 

@@ -23,9 +23,8 @@ from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.commands.main import main
 from pipelines.search import embedding_file, index, vectors
-from pipelines.search.embedding_file import EmbeddingFile
+from pipelines.search.embedding_file import PAGE, EmbeddingFile
 from pipelines.search.find import Finder, Question, places_by_id, told
-from pipelines.search.pages import PAGE
 from pipelines.search.quantizer import Quantizer
 from pipelines.store.commit import compact
 from tests.pipelines.many_files import table_sizes
