@@ -235,7 +235,7 @@ class _RayTasks:
         self._seconds: deque[float] = deque(maxlen=_USUAL)
         self._fastest_s: dict[str, float] = {}  # by node
 
-    def results(self, calls: Iterator[tuple[Any, ...]]) -> Iterator[Any]:
+    def results(self, calls: Iterator[tuple[Any, ...]]) -> Generator[Any, None, None]:
         import ray
         from ray.exceptions import ObjectLostError, RayError
 
