@@ -19,7 +19,7 @@ from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Any
 
-from curation.dataset.structured_log import VARIABLE as LOG
+from curation.dataset.telemetry import VARIABLE as LOG
 
 _LAST_LINES, _LAST_BYTES = 5, 1000
 _ENVIRONMENT = {

@@ -13,7 +13,7 @@ import pyarrow as pa
 from curation import gpu as _gpu
 from curation.dataset.schema import clock_of, merged_schema
 from curation.dataset.segment import Segment
-from curation.dataset.tracing import span
+from curation.dataset.telemetry import span
 from curation.rules.matching import apply_gates
 from curation.rules.rules import Rule
 from curation.scoring.column import all_fields

@@ -20,7 +20,7 @@ from curation.dataset.entries import Given, schema_of
 from curation.dataset.schema import CLIPS, merged_schema, scores_of
 from curation.dataset.segment import Segment
 from curation.dataset.steps import CannotSave, Handover, Steps, saving
-from curation.dataset.tracing import span
+from curation.dataset.telemetry import span
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archives
 from curation.fetch.failures import RefusedByServer

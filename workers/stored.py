@@ -10,7 +10,7 @@ import pyarrow as pa
 from curation.clips.correction import JOB_FINDINGS, stored_parts
 from curation.dataset.media import Media
 from curation.dataset.segment import write_scored
-from curation.dataset.tracing import span
+from curation.dataset.telemetry import span
 from curation.source import SourceSettings
 from curation.storage.storage import Storage
 from curation.stored_clip import StoredClipStage, fill_in

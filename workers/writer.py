@@ -8,8 +8,7 @@ import pyarrow as pa
 from curation.dataset.schema import scores_of
 from curation.dataset.segment import Segment, write_segment
 from curation.dataset.steps import save_segment
-from curation.dataset.structured_log import log_if_asked
-from curation.dataset.tracing import span
+from curation.dataset.telemetry import log_if_asked, span
 from curation.storage import segment_copies
 from curation.storage.storage import Storage
 from workers.wire import message, messages, server_note, unpack

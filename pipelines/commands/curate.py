@@ -17,7 +17,7 @@ from rich.console import Console
 from curation.cluster.connection import KEPT
 from curation.cuts import DETECTORS
 from curation.data_files import naming_odd_spaces
-from curation.dataset.structured_log import log_if_asked
+from curation.dataset.telemetry import log_if_asked
 from curation.fetch.location import local_uri
 from curation.weights.implementations import PROFILES
 from pipelines.commands.main import again

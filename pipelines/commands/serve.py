@@ -64,7 +64,7 @@ def serve_command(
     Once `clipmill token make` has made a token, every request needs one. Any other address than 127.0.0.1, and
     --public-url, need a token from the start.
     """
-    from curation.dataset.structured_log import log_to_stderr
+    from curation.dataset.telemetry import log_to_stderr
     from curation.fetch.input_policy import InputPolicy
     from pipelines.errors import Refused
     from pipelines.job.cluster.ray_jobs import RayJobs

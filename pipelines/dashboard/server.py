@@ -27,8 +27,7 @@ from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.files import routes
 from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.notices import JobNotice, outdated_notice, read_job
-from pipelines.dashboard.common.page import advise, background, fault, frame, head, html, notice, problem
-from pipelines.dashboard.common.page_work import query
+from pipelines.dashboard.common.page import advise, background, fault, frame, head, html, notice, problem, query
 from pipelines.dashboard.common.proxy import PublicUrl, answer_only_at
 from pipelines.dashboard.common.registry import Registry, Runs, real_place
 from pipelines.dashboard.common.view import View, read_view

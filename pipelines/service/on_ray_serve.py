@@ -67,7 +67,7 @@ def _service(arguments: Arguments) -> "FastAPI":
     """
     import ray
 
-    from curation.dataset.structured_log import log_to_stderr
+    from curation.dataset.telemetry import log_to_stderr
     from curation.fetch.input_policy import InputPolicy
     from pipelines.job.cluster.ray_jobs import RayJobs
     from pipelines.job.output import locked

@@ -37,8 +37,7 @@ from pipelines.catalog.words.display import has_thumbnail, shown_as_delivered, s
 from pipelines.catalog.words.reasons import reason_words, reasons_words
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.navigation import dataset_link
-from pipelines.dashboard.common.page import dressed, figure, html, look, notice, part
-from pipelines.dashboard.common.page_work import query
+from pipelines.dashboard.common.page import dressed, figure, html, look, notice, part, query
 from pipelines.dashboard.common.view import View
 from pipelines.report import figures
 from pipelines.report.cards import Card

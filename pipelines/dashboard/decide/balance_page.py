@@ -20,8 +20,7 @@ from pipelines.catalog.verdicts.decide import judge
 from pipelines.catalog.verdicts.reasons import clips_with, crop_limit
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.navigation import dataset_link
-from pipelines.dashboard.common.page import dressed, html, offer, part
-from pipelines.dashboard.common.page_work import Abandoned, query
+from pipelines.dashboard.common.page import Abandoned, dressed, html, offer, part, query
 from pipelines.dashboard.common.save_dialog import SaveDialog, save_decision
 from pipelines.dashboard.common.view import View, view_of
 from pipelines.report import figures

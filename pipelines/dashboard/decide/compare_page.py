@@ -20,8 +20,7 @@ from pipelines.catalog.words.reasons import menu_words, reasons_words
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.notices import outdated_notice
-from pipelines.dashboard.common.page import html, notice, part
-from pipelines.dashboard.common.page_work import Abandoned, query
+from pipelines.dashboard.common.page import Abandoned, html, notice, part, query
 from pipelines.dashboard.common.view import View
 
 _SHOWN = 24

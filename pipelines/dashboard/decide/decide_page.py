@@ -30,8 +30,7 @@ from pipelines.dashboard.common.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.common.examples import Examples, edges_html
 from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.notices import outdated_words
-from pipelines.dashboard.common.page import background, figure, html, may_change, notify, part
-from pipelines.dashboard.common.page_work import Abandoned, query
+from pipelines.dashboard.common.page import Abandoned, background, figure, html, may_change, notify, part, query
 from pipelines.dashboard.common.save_dialog import ApplyDialog, SaveDialog, save_decision
 from pipelines.dashboard.common.task import Cancelled, Export, exported_words
 from pipelines.dashboard.common.view import View, read_view, view_of

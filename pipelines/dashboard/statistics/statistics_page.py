@@ -21,8 +21,7 @@ from pipelines.catalog.words import formatting
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.examples import cards_clips_html
 from pipelines.dashboard.common.navigation import dataset_link
-from pipelines.dashboard.common.page import html, macro, section
-from pipelines.dashboard.common.page_work import query
+from pipelines.dashboard.common.page import html, macro, query, section
 from pipelines.dashboard.common.view import View
 from pipelines.job.second_pass import preview_rules
 from pipelines.report import figures

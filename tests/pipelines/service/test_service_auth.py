@@ -258,7 +258,7 @@ def served(store: TokenStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *
     apps = []
     monkeypatch.setenv("CLIPMILL_TOKENS", str(store.path))
     monkeypatch.setattr("uvicorn.run", lambda app, **_: apps.append(app))
-    monkeypatch.setattr("curation.dataset.structured_log.log_to_stderr", lambda: None)
+    monkeypatch.setattr("curation.dataset.telemetry.log_to_stderr", lambda: None)
     monkeypatch.setattr("pipelines.job.cluster.ray_jobs.RayJobs", lambda address: FakeRay())
     monkeypatch.setattr("pipelines.service.app.create_app", partial(create_app, dashboard=False))
     result = CliRunner().invoke(main, ["serve", str(tmp_path / "data"), "--port", "0", *options])

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
-from curation.dataset.structured_log import JsonLines
+from curation.dataset.telemetry import JsonLines
 from curation.fetch.passwords import Passwords
 from curation.url_secrets import has_secrets, without_passwords, without_secrets
 from pipelines.api.whole_job import curate
