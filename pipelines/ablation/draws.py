@@ -6,6 +6,7 @@ films for every seed, a subset that is better by chance would be better every ti
 seen the films that it is tried on: else a subset would win by having more of them.
 """
 
+import warnings
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -17,6 +18,7 @@ from curation.plural import plural
 from curation.rules.rules import Rule, Rules, RulesError, write_share
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 
 LEAST_HELD_OUT = 4
 _FILMS_HELD_OUT = 16  # at least so many give the held-out clips, where there are enough
@@ -153,4 +155,6 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
         rule = Rule(name, **{f"drop_{bad}": share}, frames=frames)  # type: ignore[arg-type]
         label = write_share(share).removesuffix("%") if share else "all"
         made.append(catalog.decide(Rules((rule,)), f"ablate-{axis.replace(':', '-')}-{label}"))
+    for warning in mixed_version_warnings(scores, [name], str(catalog.dataset)):
+        warnings.warn(warning, stacklevel=2)
     return made
