@@ -7,11 +7,15 @@ import itertools
 from collections.abc import Sequence
 from dataclasses import replace
 
+import numpy as np
+from numpy.typing import NDArray
+
 from curation.cuts.cut import MIN_CONFIDENCE, Cut
 from curation.video.info import VideoInfo
 
-_TAIL = 0.25  # of a gradual transition's length: its faint ends escape the detector, and the trim of a clip's ends
-_MIN_TAIL = 3  # frames, or half of a shorter one
+# The faint ends of a gradual transition escape the detector, and the trim of a clip's ends. A margin is a fraction of
+# its length, and at least some frames, or half of a shorter one.
+_WIDE, _NARROW = (0.25, 3), (0.15, 2)
 _LIKELY = 0.4  # of the confidence that a cut needs; about half of such candidates are cuts
 
 
@@ -40,7 +44,7 @@ def with_margins(
     clip. Every shot keeps a part of `min_s`.
     `breaks`: frames at which a shot begins for another reason, such as a gap.
     """
-    wider = [_widened(cut, frames) for cut in cuts]
+    wider = _with_tails(cuts, frames, min_s * rate_fps)
     edges = [(cut.start_frame, cut.end_frame) for cut in wider] + [(frame, frame) for frame in breaks]
     edges = [(0, 0), *sorted(edges), (frames, frames)]
     likely = [each for each in candidates if each.confidence >= _LIKELY * min_confidence]
@@ -58,9 +62,24 @@ def with_margins(
     return wider
 
 
-def _widened(cut: Cut, frames: int) -> Cut:
+def _with_tails(cuts: Sequence[Cut], frames: int, shortest: float) -> list[Cut]:
+    """Return the cuts with wide margins, but with narrow ones beside a shot that only then has `shortest` frames."""
+    wide, narrow = ([_widened(cut, frames, *margin) for cut in cuts] for margin in (_WIDE, _NARROW))
+
+    def lengths(between: list[Cut]) -> NDArray[np.int64]:
+        return np.subtract([*(cut.start_frame for cut in between), frames], [0, *(cut.end_frame for cut in between)])
+
+    for shot in np.flatnonzero((lengths(wide) < shortest) & (lengths(narrow) >= shortest)).tolist():
+        if shot > 0:
+            wide[shot - 1] = replace(wide[shot - 1], end_frame=narrow[shot - 1].end_frame)
+        if shot < len(cuts):
+            wide[shot] = replace(wide[shot], start_frame=narrow[shot].start_frame)
+    return wide
+
+
+def _widened(cut: Cut, frames: int, fraction: float, least: int) -> Cut:
     length = cut.end_frame - cut.start_frame
-    tail = max(round(_TAIL * length), min(_MIN_TAIL, length // 2))
+    tail = max(round(fraction * length), min(least, length // 2))
     start = cut.start_frame if cut.exact_start else max(0, cut.start_frame - tail)
     end = cut.end_frame if cut.exact_end else min(frames, cut.end_frame + tail)
     return replace(cut, start_frame=start, end_frame=end)

@@ -106,7 +106,7 @@ RULES = {
     "the extent: a step that stands out": (_extent, "_stands_out", lambda *_: False),
     "fades": (_transitions, "with_fades", unchanged),
     "fades beside hard cuts": (_transitions, "with_fades", without_candidates(_transitions.with_fades)),
-    "margins": (margins, "_widened", lambda cut, _: cut),
+    "margins": (margins, "_widened", lambda cut, *_: cut),
     "splits at rejected candidates": (margins, "_LIKELY", np.inf),
 }
 EXPENSIVE = (

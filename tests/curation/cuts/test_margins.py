@@ -39,3 +39,13 @@ def test_an_end_that_was_measured_gets_no_margin():
 
 def test_a_higher_confidence_for_cuts_splits_less():
     assert with_margins([], [cut(150, 150, 0.3)], 300, 25, 2.0, min_confidence=0.9) == []
+
+
+@pytest.mark.parametrize(
+    ("start", "left_out"),
+    [(170, [(50, 110), (160, 220)]), (164, [(50, 106), (158, 214)]), (158, [(50, 110), (148, 208)])],
+    ids=["long enough", "only with narrow margins", "too short anyway"],
+)
+def test_margins_narrow_to_save_a_short_shot(start, left_out):
+    found = with_margins([cut(60, 100), cut(start, start + 40)], [], 300, 25, 2.0)
+    assert [(each.start_frame, each.end_frame) for each in found] == left_out
