@@ -6,13 +6,14 @@ on either side, and if its detail cannot be followed through the change, as it c
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import pairwise
 
 import numpy as np
 
 from curation.cuts.cascade._block_features import weighted_mean
-from curation.cuts.cascade._tracking import LAGS, Tracks
+from curation.cuts.cascade._tracking import LAGS, Tracks, compared
 from curation.cuts.cascade.judge import PROPOSED, SURE, Transition
-from curation.cuts.pairs import HEIGHT, WIDTH, halved
+from curation.cuts.pairs import HEIGHT, WIDTH, halved, luma
 
 _PASSES_FPS = (4, 2, 1)  # the fastest comes first, because it locates a change best
 _BESIDE_S = 0.6  # the most of each side that a change is compared with
@@ -29,6 +30,15 @@ _FOLLOWED = 0.25  # the correlation of detail above which motion or light explai
 _IN_VIEW = 0.8  # the fraction of the frame that stays in view, unless the camera has turned away
 _MORE_LOST = 0.4  # the fraction of the detail that it loses beyond what its sides lose in the same time
 
+# Colours and tracks mistake a person who leaves a close view for a wipe, and a push for a pan.
+_SCENERY_STAYS, _PUSHED = -1.5, 3.0  # the most, and the least, log odds of each
+_UNCHANGED, _SAME_DETAIL = 0.4, 0.7  # the change and the correlation of a block
+_UNCHANGED_BLOCKS, _SAME_BLOCKS = 5, 2  # of the six in a column; a banner or a title fills fewer
+_SEAM = 3.0  # its step in brightness over that of the usual line
+_SEAM_TRAVEL = 1 / 3  # of the frame: the least in all, and the most in one step
+_PUSH_S = 0.8  # across the frame; a slower seam may be a straight edge of the scene in a pan
+_NARROWEST_PX = 3
+
 _LUMA_BINS = 8
 _CHROMA_EDGES = 128 + np.array([-28, -16, -8, -2, 3, 9, 17, 29])  # most colours are pale
 _CHROMA_BINS = len(_CHROMA_EDGES) + 1
@@ -40,6 +50,7 @@ class Content:
     """Tells how unrelated two of the thumbs (N, THUMB_BYTES) are."""
 
     def __init__(self, thumbs: np.ndarray, tracks: Tracks, rate_fps: float) -> None:
+        self._frames = luma(thumbs)
         self._colours = _histograms(thumbs)
         self._rate_fps = rate_fps
         self._followed = {lag: _followed(tracks, lag) for lag in LAGS}
@@ -57,7 +68,13 @@ class Content:
         first = max((cut for cut in hard_cuts if cut < candidate.start), default=0)
         stop = min((cut for cut in hard_cuts if cut > candidate.end), default=len(self._colours))
         before, after = max(first, candidate.start - 1 - margin), min(candidate.end + margin, stop - 1)
-        weighted = candidate.probability * np.exp(self._log_odds(before, after))
+        log_odds, frames = self._log_odds(before, after), self._frames[before : after + 1]
+        is_doubtful = PROPOSED <= candidate.probability < SURE
+        if _keeps_scenery(frames):
+            log_odds = min(log_odds, _SCENERY_STAYS)
+        elif is_doubtful and any(_is_pushed(each, self._rate_fps) for each in (frames, frames.mT)):
+            log_odds = max(log_odds, _PUSHED)
+        weighted = candidate.probability * np.exp(log_odds)
         probability = float(weighted / (weighted + 1 - candidate.probability))
         if candidate.probability >= SURE:
             probability = max(probability, SURE)
@@ -106,6 +123,35 @@ class Content:
     def _distance(self, first: int, second: int) -> float:
         one, other = self._colours.take([first, second], axis=0, mode="clip")
         return max(0.0, 1 - float(one @ other))
+
+
+def _keeps_scenery(frames: np.ndarray) -> bool:
+    """Return whether a strip from top to bottom is the same in the first and last frame. A transition leaves none."""
+    blocks = compared(frames[[0, -1]])
+    is_unchanged = (blocks.change < _UNCHANGED).sum(axis=0) >= _UNCHANGED_BLOCKS
+    has_detail = (blocks.correlation > _SAME_DETAIL).sum(axis=0) >= _SAME_BLOCKS
+    return bool((is_unchanged & has_detail).any())
+
+
+def _is_pushed(frames: np.ndarray, rate_fps: float) -> bool:
+    """Return whether a straight seam moves across the frames, and the images on both sides of it move along."""
+    levels, width = frames.astype(np.float32), frames.shape[2]
+    steps = np.median(np.abs(levels[:, :, 2:] - levels[:, :, :-2]), axis=1)
+    has_seam = steps.max(axis=1) > _SEAM * (np.median(steps, axis=1) + 1)
+    moves = []
+    for number, (start, end) in enumerate(pairwise(steps.argmax(axis=1).tolist())):
+        is_fast = 1 / (_PUSH_S * rate_fps) <= abs(end - start) / width < _SEAM_TRAVEL
+        if is_fast and has_seam[number : number + 2].all() and _move_along(levels[number : number + 2], start, end):
+            moves.append(end - start)
+    return abs(sum(moves)) >= _SEAM_TRAVEL * width
+
+
+def _move_along(pair: np.ndarray, start: int, end: int) -> bool:
+    """Return whether the images on both sides of a seam follow it between two columns. Beside a bus, one stays."""
+    shift, width = end - start, pair.shape[2]
+    gain = (np.abs(pair[0] - pair[1]) - np.abs(np.roll(pair[0], shift, axis=1) - pair[1])).mean(axis=0)
+    sides = gain[max(0, shift) : min(start, end)], gain[max(start, end) + 2 : width + min(0, shift)]
+    return all(side.mean() > 0 for side in sides if len(side) >= _NARROWEST_PX)
 
 
 def _lag_within(frames: int) -> int:

@@ -78,6 +78,13 @@ class Tracks:
             self.followed[lag] = Comparison(energy, moved_energy, moved_product)
 
 
+def compared(pair: np.ndarray) -> Comparison:
+    """Return the second of two frames (2, H, W) beside the first, with arrays of (rows, columns) of blocks."""
+    earlier, later = _detail(pair)
+    products = _block_means(np.stack([later * later, earlier * earlier, later * earlier]))
+    return Comparison(*products.reshape(-1, _BLOCK_ROWS, _BLOCK_COLUMNS))
+
+
 def shifted(values: np.ndarray, offset: int) -> np.ndarray:
     """Return for each frame the value `offset` frames later, or that of the nearest frame that exists."""
     return values.take(np.arange(len(values)) + offset, axis=0, mode="clip")

@@ -181,3 +181,37 @@ def test_a_van_that_passes_just_after_a_cut_leaves_no_doubt() -> None:
     cuts, candidates = learned.LearnedDetector().cuts_and_candidates(probe(film("bikes.mp4")))
     assert [cut.frame for cut in cuts] == [30, 76, 137, 187, 242]
     assert continuity(candidates, 76, 137) > 0.85
+
+
+def street(first: int, count: int) -> list[np.ndarray]:
+    frames = film_frames("bikes.mp4", first + count)[first:]
+    return [cv2.resize(frame, (256, 144), interpolation=cv2.INTER_AREA) for frame in frames]
+
+
+def found_in(frames: list[np.ndarray]) -> list:
+    return transitions(np.stack([thumb(av.VideoFrame.from_ndarray(frame)) for frame in frames]), 25, 0.5)[0]
+
+
+def test_a_person_who_leaves_a_close_view_is_no_transition() -> None:
+    frames = street(137, 50)
+    for number, frame in enumerate(frames):
+        middle = round(70 - 190 * np.clip((number - 18) / 16, 0, 1))
+        person = cv2.ellipse(np.zeros((144, 256), np.float32), (middle, 150), (110, 90), 0, 0, 360, 1, -1)
+        person = cv2.blur(cv2.circle(person, (middle, 30), 60, 1, -1), (9, 9))[..., None]
+        frame[:] = frame * (1 - person) + 25 * person
+    assert found_in(frames) == []
+
+
+def test_a_push_between_two_streets_is_no_pan() -> None:
+    before, after = street(137, 50), street(187, 50)
+    pairs = (np.hstack(pair) for pair in zip(before[38:], after, strict=False))
+    pushed = [pair[:, 256 * step // 13 :][:, :256].copy() for step, pair in enumerate(pairs, 1)]
+    (push,) = found_in([*before[:38], *pushed, *after[12:]])
+    assert [push.start, push.end] == pytest.approx([38, 50], abs=2)
+
+
+@pytest.mark.parametrize("view", ["crop=iw/1.2:ih/1.2,scale=176:144", "hflip"], ids=["closer", "from the other side"])
+def test_a_change_between_two_cameras_on_one_person_is_a_cut(tmp_path: Path, view: str) -> None:
+    first, second = "trim=end_frame=54", f"trim=start_frame=54,setpts=PTS-STARTPTS,{view},setsar=1"
+    path = edited(tmp_path, f"[0]setsar=1,split[a][b];[a]{first}[c];[b]{second}[d];[c][d]concat")
+    assert spans(cuts_of(path)) == [("hard", 54, 54)]
