@@ -6,6 +6,7 @@ that the network was not trained on.
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 
 import cv2
 import numpy as np
@@ -31,14 +32,20 @@ WEIGHTS = {
     "lone_shared_mark": 3.6,
     "corner_text": 1.2,
     "centred_line": 0.56,
+    "loose_block": -1.0,
+    "standing": -2.0,
+    "drifting": 3.5,
 }
 _OUTLINE, _FAINT_OUTLINE = 0.5, 0.17  # probabilities at a region's edge: in any frame, and in the mean of all
 _GONE, _ALIKE = 0.4, 0.5  # below this peak, and this correlation with its clearest frame, a region has gone
 _MOST_REGIONS = 12
 _DRIFT_PX = 64  # from one frame to the next; a mark that jumps farther is another region
+_FEWEST_DRIFTING, _STRAIGHT_PX = 3, 1.0  # frames, and their root mean square distance from a straight path
 _SURE = 0.9  # the peak that a region needs before a fixed camera
 _AROUND_PX = 48, 16
 _CORNER, _OFF_CENTRE = 0.325, 0.04  # of the side
+_BLOCK = 0.16  # of the height; a line or two of captions are lower
+_FREE_SIDE = 0.1  # of the width; banners and lower thirds begin nearer to a side
 _CHANGE_LEVELS = 25  # of the scene behind a faint line, over the clip
 _SAME = 0.25  # correlation of a shared mark with a clip that shows it
 _WIDE = 0.3  # of the width
@@ -97,10 +104,14 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box,
         cues["moving"] = moves(whole, int(peaks.argmax()), frames, picture)
         is_faint = peaks.max() < _OUTLINE or cues["shared_mark"]
         shown = np.ones(len(frames), bool) if is_faint else _shown(whole.of(frames), peaks)
+        is_placed = cues["centred_line"] or cues["corner_text"] or cues["shared_mark"]
+        cues["loose_block"] = is_text and not is_placed and whole.height > _BLOCK * picture.height
+        cues["standing"] = cues["loose_block"] and bool(shown.all()) and _stands_on_edge(whole, picture)
+        is_settled = shown.all() and _probability(cues) >= LIKELY
+        track = _track(lines[0], int(peaks.argmax()), frames, picture) if lines and not is_settled else {}
+        cues["drifting"] = bool(track) and _drifts(track, frames, picture)
         region = Region(whole, cues, shown)
-        if lines and not shown.all() and region.probability >= LIKELY:
-            region = _followed(region, lines[0], int(peaks.argmax()), frames, picture)
-        regions.append(region)
+        regions.append(_followed(region, track) if region.probability >= LIKELY else region)
     return regions
 
 
@@ -133,9 +144,9 @@ def _shown(patch: Luma, peaks: Masks) -> NDArray[np.bool_]:
     return np.asarray((peaks > _GONE) | (likeness > _ALIKE))
 
 
-def _followed(region: Region, line: Box, clearest: int, frames: Luma, picture: Box) -> Region:
-    """Add the frames and places to which a line of one frame has drifted. The network loses it over busy scenery."""
-    wanted, boxes, shown = detail_of(line.of(frames[clearest])), [region.box], region.shown.copy()
+def _track(line: Box, clearest: int, frames: Luma, picture: Box) -> dict[int, Box]:
+    """Return by frame where a line of one frame has moved. The network loses it over busy scenery."""
+    wanted, places = detail_of(line.of(frames[clearest])), {clearest: line}
     for numbers in (range(clearest - 1, -1, -1), range(clearest + 1, len(frames))):
         place = line
         for number in numbers:
@@ -144,10 +155,31 @@ def _followed(region: Region, line: Box, clearest: int, frames: Luma, picture: B
             _, best, _, (x, y) = cv2.minMaxLoc(matches)
             if best < _ALIKE:
                 break
-            place = Box(x, y, x + line.width, y + line.height).moved(near.left, near.top)
-            if not shown[number] and place.within(region.box).area < place.area:
-                boxes.append(place)
-                shown[number] = True
+            place = places[number] = Box(x, y, x + line.width, y + line.height).moved(near.left, near.top)
+    return places
+
+
+def _drifts(track: dict[int, Box], frames: Luma, picture: Box) -> bool:
+    """Whether a line moves along a straight path, and leaves behind what lies above it. Text of the scene does not."""
+    numbers = sorted(track)
+    corners = np.array([track[number][:2] for number in numbers], float)
+    if len(numbers) < _FEWEST_DRIFTING or np.linalg.norm(corners[-1] - corners[0]) < _DRIFT_PX:
+        return False
+    _, aside = np.linalg.svd(corners - corners.mean(axis=0), compute_uv=False) / np.sqrt(len(numbers))
+    above = [track[number].moved(0, -track[number].height) for number in numbers]
+    if aside > _STRAIGHT_PX or any(box.within(picture) != box for box in above):
+        return False
+    details = [detail_of(box.of(frames[number])) for number, box in zip(numbers, above, strict=True)]
+    return bool(np.median([cv2.matchTemplate(*pair, cv2.TM_CCORR_NORMED) for pair in pairwise(details)]) < _SAME)
+
+
+def _followed(region: Region, track: dict[int, Box]) -> Region:
+    """Add the frames and places to which its line has moved."""
+    boxes, shown = [region.box], region.shown.copy()
+    for number, place in track.items():
+        if not shown[number] and place.within(region.box).area < place.area:
+            boxes.append(place)
+            shown[number] = True
     return Region(_around(boxes), region.cues, shown)
 
 
@@ -225,6 +257,12 @@ def _sharpened_mean(frames: Luma) -> Luma:
 def _is_centred_line(box: Box, picture: Box) -> bool:
     offset = (box.left + box.right) / 2 - (picture.left + picture.right) / 2
     return abs(offset) < _OFF_CENTRE * picture.width and box.width > 2 * box.height
+
+
+def _stands_on_edge(box: Box, picture: Box) -> bool:
+    """Whether the bottom edge cuts it off, as it does a counter or a lectern. An editor keeps a margin."""
+    beside = min(box.left - picture.left, picture.right - box.right)
+    return box.bottom >= picture.bottom and beside > _FREE_SIDE * picture.width
 
 
 def _is_in_corner(box: Box, picture: Box) -> bool:

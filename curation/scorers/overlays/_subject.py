@@ -16,6 +16,7 @@ _NOISE = 0.3  # levels of change that a clip without a moving subject has
 _MOTION_WEIGHT = 2.0
 _CENTRE_WEIGHT, _CENTRE_SPREAD = 2.0, 0.25  # the spread is a fraction of the side
 _CENTRE_HEIGHT = 0.4  # from the top: heads are above the middle
+_BODY_WIDTH, _HAIR, _BODY_HEIGHT = 3.0, 0.3, 3.0  # in sides of the face: in all, above it, and below it
 
 
 def subject_weights(frames: Luma, picture: Box, overlays: Sequence[Box]) -> NDArray[np.float32]:
@@ -36,6 +37,18 @@ def weights_of(motion: NDArray[np.float32], picture: Box) -> NDArray[np.float32]
     across, down = (np.exp(-0.5 * (each / _CENTRE_SPREAD) ** 2) for each in offsets)
     weights = (1 + _CENTRE_WEIGHT * np.outer(down, across)) * (1 + _MOTION_WEIGHT * motion / (motion.mean() + _NOISE))
     return np.asarray(cv2.resize(weights, (picture.width, picture.height)), np.float32)
+
+
+def framing_weights(picture: Box, faces: Sequence[Box]) -> NDArray[np.float32]:
+    """Return what a shot is framed on, whether it moves or not: its middle, and equally the upper bodies of `faces`."""
+    across, down = (np.linspace(-0.5, 0.5, side, dtype=np.float32) for side in (picture.width, picture.height))
+    middle = np.outer(np.exp(-0.5 * (down / _CENTRE_SPREAD) ** 2), np.exp(-0.5 * (across / _CENTRE_SPREAD) ** 2))
+    bodies = np.zeros_like(middle)
+    for face in faces:
+        head = face.grown(round((_BODY_WIDTH - 1) / 2 * face.width), round(_HAIR * face.height))
+        body = head._replace(bottom=face.bottom + round(_BODY_HEIGHT * face.height))
+        body.within(picture).moved(-picture.left, -picture.top).of(bodies)[:] = 1
+    return np.asarray(middle / middle.sum() + bodies / max(1.0, bodies.sum()), np.float32)
 
 
 def _own_motion(first: Luma, second: Luma, picture: Box, overlays: Sequence[Box]) -> NDArray[np.float32]:

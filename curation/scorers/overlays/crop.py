@@ -24,6 +24,7 @@ _KEPT_OF_FACE = 0.92  # of its box
 _FACE_RISK = 0.5  # a crop through a possible face loses this fraction of its worth, times the face's probability
 _KEPT_OF_SUBJECT = 0.9  # its worth over its area; with less, the subject is in what the crop removes
 _LARGE_CROP, _MOST_OF_SUBJECT = 0.3, 0.8  # a crop that takes more of the image must keep so much of the subject
+_KEPT_OF_FRAMING = 0.65  # from 0.7, tuning clips with a good crop are lost too
 _SUBJECT_AREA = 0.25  # the subject is what this most valuable fraction of the image is worth more than the rest
 _ROUNDING = 0.99  # the delivered rectangle is rounded inward
 
@@ -35,13 +36,20 @@ class Cropper:
         picture: the image inside the bars.
         subject: what each of its pixels is worth; see `subject_weights`.
         size_px: its width and height in the video. Without it, no crop beyond the usual limit leaves enough.
+        framing: see `framing_weights`. A crop must keep most of it.
     """
 
     def __init__(
-        self, picture: Box, faces: Sequence[Face], subject: NDArray[np.float32], size_px: Sequence[float] = (0, 0)
+        self,
+        picture: Box,
+        faces: Sequence[Face],
+        subject: NDArray[np.float32],
+        size_px: Sequence[float] = (0, 0),
+        framing: NDArray[np.float32] | None = None,
     ) -> None:
         self._picture, self._size_px = picture, size_px
         self._worth: NDArray[np.float64] = cv2.integral(subject)
+        self._framing: NDArray[np.float64] | None = None if framing is None else cv2.integral(framing)
         core = np.maximum(subject - np.quantile(subject[::4, ::4], 1 - _SUBJECT_AREA), np.float32(1e-6))
         self._core: NDArray[np.float64] = cv2.integral(core.astype(np.float32))
         # A face in the background is no reason to drop a clip, but a crop still avoids it.
@@ -74,6 +82,8 @@ class Cropper:
         if max(self._cut_faces(box), default=0) >= CERTAIN_FACE:
             return False
         if box.area < (1 - _LARGE_CROP) * self._picture.area and self.subject_in(box) < _MOST_OF_SUBJECT:
+            return False
+        if self._framing is not None and self._fraction(self._framing, box) < _KEPT_OF_FRAMING:
             return False
         return self._fraction(self._worth, box) >= _KEPT_OF_SUBJECT * box.area / self._picture.area
 

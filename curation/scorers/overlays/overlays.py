@@ -21,7 +21,7 @@ from curation.scorers.overlays._planes import Edges, Planes, most_different, sha
 from curation.scorers.overlays._regions import FindText, Region, find_regions, patches
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, Overlay, Repair, Timeline, best_repair
 from curation.scorers.overlays._searched import AllFrames, searched_frames
-from curation.scorers.overlays._subject import subject_weights
+from curation.scorers.overlays._subject import framing_weights, subject_weights
 from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
 from curation.scorers.overlays.crop import Cropper, main_faces
 from curation.scorers.text.fast_text import FastTextArea
@@ -124,9 +124,11 @@ class OverlaySearch:
         may_crop = any(each.probability >= LIKELY for each in found)
         faces = self._faces(view, found, may_crop)
         subject = np.ones((picture.height, picture.width), np.float32)
+        framing = None
         if may_crop:
             subject = subject_weights(frames, picture, _certain(found))
-        cropper = Cropper(picture, faces, subject, size_px)
+            framing = framing_weights(picture, main_faces(faces))
+        cropper = Cropper(picture, faces, subject, size_px, framing)
         repair = best_repair(picture, found, timeline, cropper)
         return Findings(
             overlays=_certain(found),

@@ -6,9 +6,11 @@ import pytest
 from curation.rules import presets
 from curation.scorers.flaws.ranges import Flaw
 from curation.scorers.overlays import _repair
+from curation.scorers.overlays._face_network import Face
 from curation.scorers.overlays._fades import dark_ranges
 from curation.scorers.overlays._regions import _shown
 from curation.scorers.overlays._repair import Overlay, Timeline, best_repair, trim_reason
+from curation.scorers.overlays._subject import framing_weights
 from curation.scorers.overlays.bars import Box
 from curation.scorers.overlays.crop import Cropper
 from curation.video.repeats import stutter
@@ -107,3 +109,15 @@ def test_only_a_small_crop_may_take_a_part_of_the_subject(top, is_cropped):
     worth = np.ones((288, 512), np.float32)
     Box(200, 100, 300, 280).of(worth)[:] = 1.5
     assert bool(Cropper(FRAME, [], worth).best_rectangle([Box(0, top, 512, 288)]).area) == is_cropped
+
+
+@pytest.mark.parametrize(
+    ("banner_top", "is_cropped"), [(235, True), (175, False)], ids=["below the chest", "at the neck"]
+)
+def test_a_crop_keeps_the_upper_body_of_a_person_who_only_talks(banner_top, is_cropped):
+    face, worth = Box(226, 90, 286, 165), np.ones((288, 512), np.float32)
+    face.of(worth)[:] = 5
+    banner, faces = [Box(0, banner_top, 512, 288)], [Face(face, 0.99)]
+    assert Cropper(FRAME, faces, worth + np.linspace(1, 0, 288, dtype=np.float32)[:, None]).best_rectangle(banner).area
+    cropper = Cropper(FRAME, faces, worth, framing=framing_weights(FRAME, [face]))
+    assert bool(cropper.best_rectangle(banner).area) == is_cropped

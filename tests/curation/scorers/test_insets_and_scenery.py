@@ -133,3 +133,30 @@ def test_the_rim_of_a_cup_is_too_large_for_a_letter(radius, is_mark):
     frames = cv2.circle(np.full((288, 512), 180, np.uint8), (256, 144), radius, 90, 3)[None].repeat(6, axis=0)
     found = find_regions(np.zeros((6, 36, 64), np.float32), frames, shared_edges(frames), FRAME, as_one_letter)
     assert any(region.probability > 0.6 for region in found) == is_mark
+
+
+@pytest.mark.parametrize(
+    ("board", "is_overlay"),
+    [(Box(96, 200, 288, 288), False), (Box(96, 168, 288, 256), True), (Box(8, 200, 200, 288), True)],
+    ids=["a counter on the bottom edge", "a title with a margin", "a lower third at the side"],
+)
+def test_a_sign_that_stands_in_the_scene_is_no_overlay(board, is_overlay):
+    frames = luma(*SHOTS[0])[:1].repeat(6, axis=0)
+    board.of(frames)[:] = 90
+    write(frames, "FRESH FISH", board.left + 20, board.top + 50)
+    masks = np.zeros((6, 36, 64), np.float32)
+    Box(*(edge // 8 for edge in board)).of(masks)[:] = 0.999
+    (region,) = find_regions(masks, frames, None, FRAME, PPOCRTextArea().boxes)
+    assert (region.probability >= 0.6) == is_overlay
+
+
+@pytest.mark.parametrize("is_in_scene", [False, True], ids=["over the scene", "with the scene"])
+def test_a_faint_line_is_an_overlay_if_it_drifts_against_the_scene(is_in_scene):
+    scene = luma(*SHOTS[1])[0]
+    frames = np.stack([np.roll(scene, 30 * number * is_in_scene, axis=1) for number in range(6)])
+    for number in range(6):
+        write(frames[number : number + 1], "@river.walks", 60 + 30 * number, 142)
+    masks = np.zeros((6, 36, 64), np.float32)
+    masks[2, 16:19, 15:30] = 0.93
+    (region,) = find_regions(masks, frames, None, FRAME, PPOCRTextArea().boxes)
+    assert (region.probability >= 0.6) != is_in_scene
