@@ -25,15 +25,12 @@ CHARTS = [
         {"Clipmill, preset clean": "`--preset clean`", "Data-Juicer": "Data-Juicer", "no filters": "no filters"},
     ),
     Chart(
-        "Time for an hour of HD clips, on two cores (lower is better)",
-        "Time for an hour delivered",
+        "CPU time for an hour of HD clips (lower is better)",
+        "CPU time for an hour delivered",
         {
             "Clipmill, exact clips": "`clipmill curate --preset none`",
             "Clipmill, exact clips, preset clean": "`clipmill curate`, which",
             "video2dataset, exact clips": "video2dataset 1.3.0: cuts, exact",
-            "Data-Juicer, exact clips": "Data-Juicer",
-            "Clipmill, keyframe clips, only flow": "Clipmill, with only cuts",
-            "video2dataset, keyframe clips": "video2dataset 1.3.0: cuts, keyframe",
         },
     ),
     Chart(

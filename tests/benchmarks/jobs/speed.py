@@ -55,7 +55,7 @@ _HOUR_S = 3600
 _SHARDS_A_PROCESS = 4  # video2dataset starts a new process after five, which would hide more starts in its time
 _SAME_WORK = ("clips.mode=keyframe", "scores.motion=only", "scores.versions.motion_coarse=1", "scores.text=off")
 _HEADER = ["job", "clock, s", "of it start, s", "CPU, decodes", "of it start", "delivered, s"]
-_HEADER += ["clock s an hour delivered, no start", "GB an hour delivered"]
+_HEADER += ["clock s an hour delivered, no start", "CPU s an hour delivered, no start", "GB an hour delivered"]
 _NO_PRESET = "--set=decision.preset=off"
 _CLEAN, _HEADER_CROPS = ("--preset", "clean"), "--set=shards.header_crop=on"
 _DATASET_HEADER = ["job", "CPU, s", "peak memory, MB", "dataset, MB", "clips delivered", "luma PSNR, dB", "worst clip"]
@@ -142,11 +142,11 @@ def _start(job: Callable[[Path], Run], tiny: Path) -> Cost:
 
 
 def _row(name: str, start: Cost, run: Run, decode: Cost) -> list[str]:
-    working_s = run.cost.wall_s - start.wall_s
-    an_hour = f"{_HOUR_S * working_s / run.delivered_s:.0f}" if run.delivered_s else "-"
+    working_s = run.cost.wall_s - start.wall_s, run.cost.cpu_s - start.cpu_s
+    an_hour = (f"{_HOUR_S * each / run.delivered_s:.0f}" if run.delivered_s else "-" for each in working_s)
     size = f"{_HOUR_S * run.delivered_bytes / run.delivered_s / 1e9:.2f}" if run.delivered_s else "-"
     decodes = (f"{cost.cpu_s / decode.cpu_s:.2f}" for cost in (run.cost, start))
-    return [name, f"{run.cost.wall_s:.1f}", f"{start.wall_s:.1f}", *decodes, f"{run.delivered_s:.0f}", an_hour, size]
+    return [name, f"{run.cost.wall_s:.1f}", f"{start.wall_s:.1f}", *decodes, f"{run.delivered_s:.0f}", *an_hour, size]
 
 
 def _ours(videos: Path, options: Sequence[str] = (), checkout: Path | None = None, judged: bool = False) -> Run:
