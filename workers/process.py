@@ -11,6 +11,8 @@ from curation.storage import attempts
 from workers import watchdog
 from workers.wire import Kind, _blocks, messages, size_of
 
+_UPLOADS, _UPLOAD_BYTES = 4, 16 << 20  # under way at once: a tiny video takes less time than its requests
+
 
 class Entered(NamedTuple):
     """The process begins to work in a stage.
@@ -70,8 +72,8 @@ class StageChain:
         self._gathering, self._is_metered = gathering, is_metered
         self._kept: list[pa.Table] = []
         self._clips, self._bytes, self._kept_since = 0, 0, 0.0
-        self._uploader = ThreadPoolExecutor(1) if uploads and gathering is None else None
-        self._upload: Future[pa.Table] | None = None
+        self._uploader = ThreadPoolExecutor(_UPLOADS) if uploads and gathering is None else None
+        self._uploads: dict[Future[pa.Table], int] = {}  # with their bytes
         if limits is not None:
             watchdog.start(limits, name)
 
@@ -80,7 +82,7 @@ class StageChain:
         block, alone = block if isinstance(block, tuple) else (block, False)
         if alone:
             yield from self._score_kept()
-            yield from self._finish_upload()
+            yield from self._finish_uploads()
         if block is not None:
             yield from self._read(block, alone)
         yield from self._enter(None)
@@ -98,14 +100,15 @@ class StageChain:
                 yield "kept"
             elif self._uploader is not None:
                 part = yield from self._scored(part)
-                yield from self._finish_upload()
+                if self._are_uploads_due():
+                    yield from self._finish_uploads()
                 yield from self._enter(len(self._others), part)
-                self._upload = self._uploader.submit(self._stored, part)
+                self._uploads[self._uploader.submit(self._stored, part)] = part.nbytes
                 yield "kept"
             else:
                 yield from self._through_stages(part)
-            if self._upload is not None and self._upload.done():
-                yield from self._finish_upload()
+            if all(map(Future.done, self._uploads)):
+                yield from self._finish_uploads()
             if self._is_due():
                 yield from self._score_kept()
             yield from self._enter(0)
@@ -140,14 +143,19 @@ class StageChain:
             yield from self._through_stages(batch)
             yield "scored"
 
-    def _finish_upload(self) -> Iterator[Answer]:
-        if self._upload is not None:
-            upload, self._upload = self._upload, None
+    def _are_uploads_due(self) -> bool:
+        is_full = len(self._uploads) >= _UPLOADS or sum(self._uploads.values()) >= _UPLOAD_BYTES
+        return is_full or all(map(Future.done, self._uploads))
+
+    def _finish_uploads(self) -> Iterator[Answer]:
+        if self._uploads:
+            uploads, self._uploads = self._uploads, {}
             yield "scoring"
             yield from self._enter(len(self._others))
-            with watchdog.step():
-                receipts = upload.result()
-            yield from _answers(receipts)
+            for upload in uploads:
+                with watchdog.step():
+                    receipts = upload.result()
+                yield from _answers(receipts)
             yield "scored"
 
     def _through_stages(self, part: pa.Table) -> Iterator[Answer]:

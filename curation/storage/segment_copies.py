@@ -7,6 +7,7 @@ import hashlib
 import os
 import re
 import tempfile
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -40,7 +41,7 @@ def keep_copy(url: str, data: bytes) -> None:
         path.unlink(missing_ok=True)
         if len(data) <= min(SMALL_BYTES, _bytes_left):
             _bytes_left -= len(data)
-            unfinished = path.with_suffix(f".{os.getpid()}")
+            unfinished = path.with_suffix(f".{threading.get_native_id()}")
             unfinished.write_bytes(data)
             unfinished.replace(path)
 

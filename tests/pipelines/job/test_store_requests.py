@@ -92,24 +92,24 @@ def test_small_videos_are_fetched_ahead_and_all_others_are_left_to_their_workers
     assert found == [("a", b"a"), ("missing", None), ("large", None), ("unknown", None), ("b", b"b")]
 
 
-def test_a_process_reads_on_while_its_last_segment_is_uploaded():
-    is_read = threading.Event()
+def test_a_process_reads_on_while_its_last_segments_are_uploaded():
+    may_upload = threading.Event()
 
     def read(block):
-        if (name := block["uri"][0].as_py()) == "second":
-            is_read.set()
-        return message("segment", name, {}, pack(segment()))
+        return message("segment", block["uri"][0].as_py(), {}, pack(segment()))
 
     def upload(part):
-        assert is_read.wait(30)
+        assert may_upload.wait(30)
         return message("receipt", part["uri"][0].as_py(), {})
 
     chain = StageChain([(lambda: read, ()), (lambda: upload, ())], uploads=True)
-    blocks = [pa.table({"uri": ["first"]}), pa.table({"uri": ["second"]}), None]
-    first, *later = (list(chain((block, block is None))) for block in blocks)
-    assert first == ["kept"]
-    stored = [["scoring", ("receipt", name, {}), "scored"] for name in ("first", "second")]
-    assert later[0] + later[1] == [*stored[0], "kept", *stored[1]]
+    for name in "abcd":
+        assert list(chain(pa.table({"uri": [name]}))) == ["kept"]
+    fifth = chain(pa.table({"uri": ["e"]}))
+    assert next(fifth) == "scoring", "it waits now"
+    may_upload.set()
+    receipts = [("receipt", name, {}) for name in "abcde"]
+    assert [*fifth, *chain((None, True))] == [*receipts[:4], "scored", "kept", "scoring", receipts[4], "scored"]
 
 
 def test_a_compaction_keeps_a_column_that_only_a_later_segment_has(storage):
