@@ -5,6 +5,7 @@ import math
 import os
 import shutil
 import threading
+import time
 import uuid
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -22,6 +23,7 @@ OPEN, REVOKED = "open", ".revoked"
 _OF_THE_PROTOCOL = ("/.attempts-", "/.lease.json", "/.tmp-")  # a late deletion of these loses nothing
 _COPIES_ATOMICALLY = {"s3", "gs"}  # Azure copies in the background, and the new blob is empty meanwhile
 _SPENT_FILES, _SPENT_BYTES = 32, 16 << 20  # so many staged objects may wait, to be deleted in one request
+_SPENT_S = 10.0  # a lease's renewal then deletes them, so that a server keeps no copy of a video that was removed
 
 
 class Revoked(OSError):
@@ -43,7 +45,7 @@ class Fence:
         self._may_begin: bool | None = None
         self._beginning = threading.Lock()
         self._spent: dict[str, float] = {}  # the sizes of staged objects
-        self._spending = threading.Lock()
+        self._spending, self._spent_since = threading.Lock(), 0.0
         self.is_used = self.is_released = False
         self.spares: Spares | None = None
 
@@ -100,9 +102,11 @@ class Fence:
             if self._is_local and os.path.isdir(path):
                 shutil.rmtree(path, ignore_errors=True)
             with self._spending:
+                if not self._spent:
+                    self._spent_since = time.monotonic()
                 self._spent[path] = size
                 is_due = len(self._spent) >= _SPENT_FILES or sum(self._spent.values()) > _SPENT_BYTES
-            if is_due:
+            if is_due or time.monotonic() - self._spent_since >= _SPENT_S:
                 self._delete_spent()
 
     def _delete_spent(self) -> None:

@@ -12,7 +12,7 @@ from s3fs import S3FileSystem
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
-from curation.storage import segment_copies, store_cache
+from curation.storage import fence, segment_copies, store_cache
 from curation.storage.storage import Storage
 from curation.storage.store_cache import as_listed
 from pipelines.api.whole_job import curate
@@ -69,6 +69,7 @@ def test_a_video_takes_two_uploads_and_an_export_few(storage, requests, tmp_path
 
 def test_a_claimed_write_takes_three_requests_and_its_staged_copies_do_not_pile_up(storage, requests, monkeypatch):
     monkeypatch.setattr("curation.storage.locks.RENEW_S", 3600)
+    monkeypatch.setattr(fence, "_SPENT_S", 3600)
     with tables_locked(storage):
         storage.write("first", b"")
         requests.clear()
@@ -79,6 +80,9 @@ def test_a_claimed_write_takes_three_requests_and_its_staged_copies_do_not_pile_
         assert len(storage.files_below("")) < 20
         storage.write("large", bytes(17 << 20))
         assert len(storage.files_below("")) == 6, "four files, the lease and the claim"
+        monkeypatch.setattr(fence, "_SPENT_S", 0)
+        storage.write("small", b"")
+        assert len(storage.files_below("")) == 6
     assert sorted(storage.files_below("")) == ["first", "large", "second", "small"]
 
 
