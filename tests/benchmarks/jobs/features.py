@@ -42,7 +42,6 @@ from tests.benchmarks.pages import visit
 from tests.object_store import KEYS, counting, running_server
 
 FOR_TRAINER = "--for folder --caption none --trigger x"
-PLAIN = "--preset none --set scores.text=off", {"preset": "none", "scores": {"text": "off"}}
 ROWS = {
     # name: the command, and the same in Python
     "curate": ("curate {videos} -o {out} {changes}", "clipmill.curate(videos, out, **spec)"),
@@ -224,7 +223,10 @@ def costs(asked, inputs, size, place, way):
         line = ROWS[name][0].format(**{key: shlex.quote(str(value)) for key, value in values.items()}, changes=changes)
         return of_program([str(Path(sys.executable).with_name("clipmill")), *shlex.split(line)], place)
 
-    changes, spec = PLAIN if asked.plain else ("", {})
+    changes, spec = "", {}
+    if asked.off:
+        changes = " ".join(["--preset none", *(f"--set scores.{score}=off" for score in asked.off)])
+        spec = {"preset": "none", "scores": dict.fromkeys(asked.off, "off")}
     if "curate" in rows and way != "page":
         values = {"videos": place.copy(inputs.videos(asked.videos if size == "large" else PIECES)), "spec": spec}
         yield "floor", of_program(python(DECODING, values), place)
@@ -281,7 +283,7 @@ def main():
         parser.add_argument(f"--{name}", nargs="+", choices=every, default=every)
     parser.add_argument("--videos", type=int, default=1000)
     parser.add_argument("--clips", type=int, default=100_000)
-    parser.add_argument("--plain", action="store_true", help="curate without OCR and filters, so requests weigh more")
+    parser.add_argument("--off", nargs="+", choices=["text", "motion"], help="curate without filters and these scores")
     parser.add_argument("--delay-ms", type=float, default=30)
     parser.add_argument("--requests", action="store_true", help="count each row's by their purpose")
     header = ["row", "way", "size", "place", "wall s", "CPU s", "server's s", "requests", "MiB", "floors", "load"]
