@@ -17,7 +17,7 @@ from curation.errors import CannotScore
 from curation.scorers.flaws.in_time import TimeFlaws, time_flaws
 from curation.scorers.flaws.stillness import snow_fraction, still_fraction
 from curation.scorers.motion.path import CameraPath, camera_path
-from curation.scorers.overlays.bars import Box, Luma, inside_bars
+from curation.scorers.overlays.bars import Luma, Rect, inside_bars
 from curation.scoring.scorer import ClipInput
 from curation.video import repeats
 from curation.video.clip_frames import decoded_luma
@@ -41,7 +41,7 @@ class Scene:
     run: Luma
     times_s: NDArray[np.float64]
     rate_fps: float
-    overlays: Sequence[Box] = ()
+    overlays: Sequence[Rect] = ()
 
     @cached_property
     def changes(self) -> repeats.Changes:
@@ -129,7 +129,7 @@ class ClipFrames:
         return self.timing.edges_s[self.run_start : self.run_start + len(self.run) + 1]
 
     @cached_property
-    def picture(self) -> Box:
+    def picture(self) -> Rect:
         """The image inside the bars, in pixels of `sampled`. Raises CannotScore: `no_frames`, `too_small`."""
         if not len(self.sampled):
             raise CannotScore("no_frames", "no frame was decoded")
@@ -182,13 +182,13 @@ class ClipFrames:
         key = box, clean_range(row)
         if key not in self._scenes:
             inside = self.in_clean_range(row)
-            in_run = Box(*(edge * self.run.shape[1] // self.sampled.shape[1] for edge in box))
+            in_run = Rect(*(edge * self.run.shape[1] // self.sampled.shape[1] for edge in box))
             times_s = inside.run_edges_s[:-1]
             overlays = _overlay_boxes(row, self.sampled.shape[1:], box)
             self._scenes[key] = Scene(box.of(inside.sampled), in_run.of(inside.run), times_s, row["rate_fps"], overlays)
         return self._scenes[key]
 
-    def _is_scrap(self, box: Box, row: Mapping[str, Any]) -> bool:
+    def _is_scrap(self, box: Rect, row: Mapping[str, Any]) -> bool:
         """Return whether a clean rectangle is what titles leave over, which says little about the clip."""
         loss = 1 - box.area / self.picture.area
         sides_px = np.multiply(self.picture_px, (box.width / self.picture.width, box.height / self.picture.height))
@@ -214,46 +214,46 @@ def frames_of(clip: ClipInput) -> ClipFrames:
     return ClipFrames(sampled, run, _at_constant_rate(len(sampled), len(run), clip.row), clip.row, clip.data)
 
 
-def part_of(images: Luma, box: Box, shape: Sequence[int]) -> Luma:
+def part_of(images: Luma, box: Rect, shape: Sequence[int]) -> Luma:
     """Return a box of (..., H, W) images, rounded inward. The box is in pixels of a frame of this height and width."""
     y, x = np.divide(images.shape[-2:], shape)
     left, top, right, bottom = np.multiply(box, (x, y, x, y)).round(6)
-    return Box(math.ceil(left), math.ceil(top), int(right), int(bottom)).of(images)
+    return Rect(math.ceil(left), math.ceil(top), int(right), int(bottom)).of(images)
 
 
-def clean_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
+def clean_box(row: Mapping[str, Any], height: int, width: int) -> Rect | None:
     """Return a clip's clean rectangle in a frame of this size, or None if it has none."""
     # Inward, because an edge at a bar may lie inside a pixel of this size.
     return _box(row, "clean", height, width, inward=0.49) if row.get("crop_area") else None
 
 
-def picture_box(row: Mapping[str, Any], height: int, width: int) -> Box | None:
+def picture_box(row: Mapping[str, Any], height: int, width: int) -> Rect | None:
     """Return the stored image inside the bars in a frame of this size, or None if the clip has none."""
     return _box(row, "crop", height, width) if row.get("picture_area") else None
 
 
-def _overlay_boxes(row: Mapping[str, Any], shape: Sequence[int], part: Box) -> list[Box]:
+def _overlay_boxes(row: Mapping[str, Any], shape: Sequence[int], part: Rect) -> list[Rect]:
     """Return the possible overlays in a clip's clean range, in pixels of a part of a frame of this height and width."""
     (height, width), trim, boxes = shape, clean_range(row), []
     for overlay in row.get(OVERLAY_BOXES) or ():
         if trim and (overlay["end_s"] <= trim.start_s + _ROUNDING_S or overlay["start_s"] >= trim.end_s - _ROUNDING_S):
             continue
-        sides = np.multiply([overlay[name] for name in Box._fields], (width, height) * 2)
-        if (box := Box(*sides.round().astype(int).tolist()).within(part)).area:
+        sides = np.multiply([overlay[name] for name in Rect._fields], (width, height) * 2)
+        if (box := Rect(*sides.round().astype(int).tolist()).within(part)).area:
             boxes.append(box.moved(-part.left, -part.top))
     return boxes
 
 
-def box_columns(box: Box, shape: Sequence[int], area: str, prefix: str) -> dict[str, float]:
+def box_columns(box: Rect, shape: Sequence[int], area: str, prefix: str) -> dict[str, float]:
     """Return a box's area and edges as fractions of a frame of this height and width."""
     height, width = shape
-    edges = zip(Box._fields, box, (width, height) * 2, strict=True)
+    edges = zip(Rect._fields, box, (width, height) * 2, strict=True)
     return {area: box.area / (width * height)} | {f"{prefix}_{name}": at / side for name, at, side in edges}
 
 
-def _box(row: Mapping[str, Any], prefix: str, height: int, width: int, inward: float = 0) -> Box:
-    sides = zip(Box._fields, (width, height) * 2, (inward, inward, -inward, -inward), strict=True)
-    return Box(*(round(row[f"{prefix}_{name}"] * side + shift) for name, side, shift in sides))
+def _box(row: Mapping[str, Any], prefix: str, height: int, width: int, inward: float = 0) -> Rect:
+    sides = zip(Rect._fields, (width, height) * 2, (inward, inward, -inward, -inward), strict=True)
+    return Rect(*(round(row[f"{prefix}_{name}"] * side + shift) for name, side, shift in sides))
 
 
 def _at_constant_rate(sampled: int, in_run: int, row: Mapping[str, Any]) -> Timing:

@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.scorers.alignment import aligned
-from curation.scorers.overlays.bars import Box, Luma, evenly
+from curation.scorers.overlays.bars import Luma, Rect, evenly
 
 Mask = NDArray[np.uint8]
 
@@ -31,7 +31,7 @@ _SNOW_MATCH = 0.3  # correlation; the detail of a scene is found again in a late
 _SNOW_LAG = 3  # frames of the run, which may repeat
 
 
-def still_fraction(frames: Luma, overlays: Sequence[Box] = ()) -> float:
+def still_fraction(frames: Luma, overlays: Sequence[Rect] = ()) -> float:
     """Return the fraction of the time in which a clip is a still image outside these boxes. It needs two frames."""
     scene = np.ones(frames.shape[1:], np.uint8)
     for box in overlays:
@@ -99,5 +99,5 @@ def _is_snow(frame: Luma, later: Luma) -> bool:
     if detail.std() < max(_SNOW_LEVELS, coarse.std() / _SNOW_COARSE):
         return False
     height, width = frame.shape
-    middle = Box(width // 3, height // 3, width - width // 3, height - height // 3).of(detail)
+    middle = Rect(width // 3, height // 3, width - width // 3, height - height // 3).of(detail)
     return bool(cv2.matchTemplate(later - later_coarse, middle, cv2.TM_CCOEFF_NORMED).max() < _SNOW_MATCH)

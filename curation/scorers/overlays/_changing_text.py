@@ -15,7 +15,7 @@ import numpy as np
 
 from curation.scorers.overlays._regions import FindText, read_lines
 from curation.scorers.overlays._repair import LIKELY, Overlay, Timeline
-from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.bars import Luma, Rect
 
 _REACH = 4  # steps on each side that a step is compared with; bridges repeated frames
 _TIMES, _LEVELS = 1.5, 12  # a pixel jumps if its step exceeds so many times those, plus grey levels
@@ -38,7 +38,7 @@ _MARGIN_PX = 5  # the outline and the shadow of a caption lie outside the box th
 class _Change(NamedTuple):
     """Where the image has changed suddenly, and the number of the first frame after that."""
 
-    box: Box
+    box: Rect
     frame: int
 
 
@@ -53,7 +53,7 @@ class ChangingText:
 
     frames: Luma
     timeline: Timeline
-    picture: Box
+    picture: Rect
     read_text: FindText
 
     def at_sudden_changes(self, run: Luma, known: Sequence[Overlay]) -> list[Overlay]:
@@ -72,7 +72,7 @@ class ChangingText:
             found += self._lines(box, self.frames[after:], range(first, self.timeline.whole.stop))
         return found
 
-    def _lines(self, changed: Box, frames: Luma, during: range) -> list[Overlay]:
+    def _lines(self, changed: Rect, frames: Luma, during: range) -> list[Overlay]:
         """Return the lines that fill much of a box, in the first of these frames that has any."""
         band = changed.grown(self.picture.width, _AROUND_PX).within(self.picture)
         for distance, frame in enumerate(frames[:_READ_FRAMES]):
@@ -92,7 +92,7 @@ def _has_strokes(image: Luma) -> bool:
     return bool(np.abs(np.diff(image.astype(np.int16))).mean() >= _STROKES)
 
 
-def _is_level(line: Box, changed: Box) -> bool:
+def _is_level(line: Rect, changed: Rect) -> bool:
     return max(abs(line.top - changed.top), abs(line.bottom - changed.bottom)) <= _LEVEL * changed.height
 
 
@@ -122,4 +122,4 @@ def _changes(run: Luma, shape: tuple[int, ...]) -> Iterator[_Change]:
         is_alone = jumps[max(0, y - 1) : y + down + 1].sum() >= _ALONE * jumps.sum()
         if is_alone and down <= min(across / _FLAT, _HIGHEST * height):
             edges = (scale * (x, y, x + across, y + down)).round().astype(int)
-            yield _Change(Box(*edges.tolist()), step + 1)
+            yield _Change(Rect(*edges.tolist()), step + 1)

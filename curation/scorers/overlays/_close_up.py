@@ -15,7 +15,7 @@ from curation.scorers.frames import ClipFrames
 from curation.scorers.overlays._planes import size_for
 from curation.scorers.overlays._repair import Overlay, Timeline
 from curation.scorers.overlays._searched import AllFrames
-from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.bars import Luma, Rect
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout
 from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
@@ -38,7 +38,7 @@ class CloseUp:
 
     def findings(self, search: OverlaySearch, timeline: Timeline, known: Sequence[Overlay] = ()) -> Findings:
         """Return what the search finds, in pixels of the luma frames. Raises CannotDecode."""
-        whole = Box(0, 0, *self._size)
+        whole = Rect(0, 0, *self._size)
         all_frames = AllFrames(self.seen.inside_bars(self.seen.run), self._decode)
         known = [each._replace(box=self._in_close_up(each.box)) for each in known]
         frames = self._decode(timeline.numbers)
@@ -65,7 +65,7 @@ class CloseUp:
             raise CannotDecode("no_frames", "not all frames of the clip can be decoded")
         return np.array(frames, np.uint8)
 
-    def _layout(self, whole: Box) -> SourceLayout | None:
+    def _layout(self, whole: Rect) -> SourceLayout | None:
         """Return the source's layout, enlarged to match."""
         source = self.seen.layout
         if source is None or source.frames is None:
@@ -76,13 +76,13 @@ class CloseUp:
     def _enlarged(self, image: np.ndarray) -> np.ndarray:
         return cv2.resize(self.seen.picture.of(image), self._size)
 
-    def _in_close_up(self, box: Box) -> Box:
+    def _in_close_up(self, box: Rect) -> Rect:
         picture = self.seen.picture
         x, y = np.divide(self._size, (picture.width, picture.height))
-        return Box(*np.multiply(box.moved(-picture.left, -picture.top), (x, y, x, y)).round().astype(int).tolist())
+        return Rect(*np.multiply(box.moved(-picture.left, -picture.top), (x, y, x, y)).round().astype(int).tolist())
 
-    def _in_frame(self, box: Box) -> Box:
+    def _in_frame(self, box: Rect) -> Rect:
         picture = self.seen.picture
         x, y = np.divide((picture.width, picture.height), self._size)
         edges = np.multiply(box, (x, y, x, y)).round().astype(int).tolist()
-        return Box(*edges).moved(picture.left, picture.top)
+        return Rect(*edges).moved(picture.left, picture.top)

@@ -11,7 +11,7 @@ import numpy as np
 from curation.clips.mask import OVERLAY_BOXES, MaskBox
 from curation.scorers.overlays._phone import CONTROLS
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, Overlay, Timeline
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 
 _PANEL = (LIKELY + CERTAIN) / 2  # a phone's control panel must go, and does not count in `overlay_area`
 _ROUNDING_S = 0.001  # of the stored times
@@ -29,6 +29,6 @@ def earlier_overlays(findings: Mapping[str, Any], size: tuple[int, int], timelin
     for (*sides, start_s, end_s), probability in boxes:
         first, stop = np.searchsorted(timeline.edges_s, [start_s - _ROUNDING_S, end_s - _ROUNDING_S])
         if frames := timeline.whole[first:stop]:
-            in_pixels = Box(*np.multiply(sides, size * 2).round().astype(int).tolist())
+            in_pixels = Rect(*np.multiply(sides, size * 2).round().astype(int).tolist())
             overlays.append(Overlay(in_pixels, probability, (frames,)))
     return overlays

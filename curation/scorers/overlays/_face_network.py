@@ -11,7 +11,7 @@ import cv2
 import numpy as np
 
 from curation.scorers.overlays._network import CELL_PX, Graph, Layer, Operations
-from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.bars import Luma, Rect
 from curation.scoring.openvino_cpu import compiled, openvino
 
 WEIGHTS = Path(__file__).with_name("faces.npz")
@@ -33,7 +33,7 @@ _SAME = 0.4  # of the smaller box, which two boxes of one face have in common
 class Face(NamedTuple):
     """In one frame."""
 
-    box: Box
+    box: Rect
     probability: float
 
 
@@ -70,6 +70,6 @@ class FaceNetwork:
                 centre = CELL_PX * (cells[1:3, row, column] + (column, row))
                 half = USUAL_PX / 2 * np.exp(cells[3:, row, column])
                 edges = scale * np.concatenate([centre - half, centre + half])
-                yield Face(Box(*edges.round().astype(int).tolist()), float(probabilities[row, column]))
+                yield Face(Rect(*edges.round().astype(int).tolist()), float(probabilities[row, column]))
             image = cv2.resize(image, None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA)
             scale *= 2

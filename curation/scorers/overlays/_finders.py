@@ -11,7 +11,7 @@ from curation.scorers.overlays._phone import CONTROLS, floating_button, home_bar
 from curation.scorers.overlays._regions import FindText, Region
 from curation.scorers.overlays._repair import Overlay, Timeline
 from curation.scorers.overlays.agencies import agency_mark
-from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.bars import Luma, Rect
 
 MATCHED = 0.99
 """The probability of what its own test has found, such as an agency's mark or a logo on black."""
@@ -37,29 +37,29 @@ class View:
     """
 
     frames: Luma
-    picture: Box
+    picture: Rect
     timeline: Timeline
     run: Luma | None
     prediction: Prediction
     regions: Sequence[Region]
     known: Sequence[Overlay]
     read_text: FindText
-    button_of_source: Callable[[], Box | None]
+    button_of_source: Callable[[], Rect | None]
 
     @cached_property
-    def corner_inset(self) -> Box | None:
+    def corner_inset(self) -> Rect | None:
         """The box from a corner to the far sides of an inset."""
         is_suspected = float(self.prediction.kinds.mean(axis=0)[KINDS.index("inset")]) > SUSPECTED_INSET
         return corner_inset(self.frames, self.picture, is_suspected=is_suspected)
 
     @cached_property
-    def phone_controls(self) -> list[Box]:
+    def phone_controls(self) -> list[Rect]:
         """The floating button and the home bar of a phone's screen recording."""
         # The scene shows through the button, and least in the mean of the whole source.
         button = floating_button(self.frames) or self.button_of_source()
         return [box for box in (button, home_bar(self.frames)) if box]
 
-    def overlay(self, box: Box, probability: float, during: tuple[range, ...]) -> Overlay:
+    def overlay(self, box: Rect, probability: float, during: tuple[range, ...]) -> Overlay:
         """Return an overlay with a margin around this box."""
         return Overlay(box.grown(_MARGIN_PX, _MARGIN_PX).within(self.picture), probability, during)
 

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 from numpy.typing import NDArray
 
-from curation.scorers.overlays.bars import Box, Luma, evenly
+from curation.scorers.overlays.bars import Luma, Rect, evenly
 
 Seams = NDArray[np.uint8]
 Outline = tuple[float, int, int]
@@ -32,7 +32,7 @@ _DIVIDER = 0.6  # of a row or column; their split screens have at least 0.74
 _ANGLES = np.linspace(0, 2 * np.pi, 48, endpoint=False)  # times `_FRAMES`, they fit into a byte
 
 
-def corner_inset(frames: Luma, picture: Box, *, is_suspected: bool = False) -> Box | None:
+def corner_inset(frames: Luma, picture: Rect, *, is_suspected: bool = False) -> Rect | None:
     """Return the box from a corner to the far sides of an inset, if this part of a clip's frames has one."""
     frames, width, height = picture.of(evenly(frames, _FRAMES)), picture.width, picture.height
     if min(width, height) * _SMALLEST < _BEYOND_PX:
@@ -41,13 +41,13 @@ def corner_inset(frames: Luma, picture: Box, *, is_suspected: bool = False) -> B
     shapes = (_rectangle, _SUSPECTED_SQUARE if is_suspected else _SQUARE), (_circle, _ROUND)
     for y_step, x_step, (best_outline, least) in itertools.product((1, -1), (1, -1), shapes):
         seams, x, y = best_outline(across[::y_step, ::x_step], down[::y_step, ::x_step])
-        box = Box(0, 0, x, y).moved(0 if x_step > 0 else width - x, 0 if y_step > 0 else height - y)
+        box = Rect(0, 0, x, y).moved(0 if x_step > 0 else width - x, 0 if y_step > 0 else height - y)
         if seams > least * len(frames) and (np.ptp(box.of(frames), axis=0) > _CHANGE_LEVELS).mean() > _CHANGED:
             return box.moved(picture.left, picture.top)
     return None
 
 
-def has_straight_outline(frames: Luma, marked: Iterable[Box]) -> bool:
+def has_straight_outline(frames: Luma, marked: Iterable[Rect]) -> bool:
     """Return whether the frames have the line of a split screen, or a window's sides around a `marked` box.
 
     A screen in the scene is tilted or in perspective, or moves with the camera. Doors and tables have straight edges
@@ -58,13 +58,13 @@ def has_straight_outline(frames: Luma, marked: Iterable[Box]) -> bool:
     if any(edges.mean(axis=1).max(initial=0) > _DIVIDER for edges in (level, upright)):
         return True
     return any(
-        _has_side(level, box) and _has_side(upright, Box(box.top, box.left, box.bottom, box.right))
+        _has_side(level, box) and _has_side(upright, Rect(box.top, box.left, box.bottom, box.right))
         for box in marked
         if min(box.width, box.height) >= _SHORTEST_SIDE_PX
     )
 
 
-def _has_side(edges: NDArray[np.float32], box: Box) -> bool:
+def _has_side(edges: NDArray[np.float32], box: Rect) -> bool:
     """Return whether an edge runs along most of the top or the bottom of a box."""
     rows = edges[:, box.left : box.right].mean(axis=1)
     near = (rows[max(0, row - _ASIDE_PX) : row + _ASIDE_PX] for row in (box.top, box.bottom))

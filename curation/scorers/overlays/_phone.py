@@ -11,7 +11,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.bars import Luma, Rect
 
 Levels = NDArray[np.float32]
 
@@ -33,7 +33,7 @@ _BAR_WIDTHS = 0.18, 0.42  # of the frame's width: an iPhone's takes 0.26 when tu
 _OFF_CENTRE = 0.01  # of the width
 
 
-def home_bar(frames: Luma) -> Box | None:
+def home_bar(frames: Luma) -> Rect | None:
     """Return the box of a thin, centred line at the bottom, if any of these frames has one."""
     _, height, width = frames.shape
     top = height - round(_BAR_ROWS * min(height, width))
@@ -46,24 +46,24 @@ def home_bar(frames: Luma) -> Box | None:
         left, right = gaps[gaps < width // 2].max(initial=-1) + 1, gaps[gaps > width // 2].min(initial=width)
         is_centred = abs((left + right) / 2 - width / 2) <= _OFF_CENTRE * width
         if is_centred and _BAR_WIDTHS[0] <= (right - left) / width <= _BAR_WIDTHS[1]:
-            return Box(int(left), top, int(right), height)
+            return Rect(int(left), top, int(right), height)
     return None
 
 
-def floating_button(frames: Luma) -> Box | None:
+def floating_button(frames: Luma) -> Rect | None:
     """Return the box of the button with its plate, if these frames have one."""
     mean = frames.mean(axis=0, dtype=np.float32)
     height, width = mean.shape
     short = min(height, width)
     reach = round(_REACH * short)
-    sides = Box(0, 0, reach, height), Box(width - reach, 0, width, height)
-    ends = Box(0, 0, width, reach), Box(0, height - reach, width, height)
+    sides = Rect(0, 0, reach, height), Rect(width - reach, 0, width, height)
+    ends = Rect(0, 0, width, reach), Rect(0, height - reach, width, height)
     # A phone that was turned has its sides at the top and the bottom.
     for border in (*sides, *ends) if width > height else sides:
         for radius in np.arange(_SMALLEST * short, _LARGEST * short).tolist():
             if centre := _disc(border.of(mean), radius):
                 plate = round(_PLATE * radius)
-                return Box(*centre, *centre).grown(plate, plate).moved(border.left, border.top)
+                return Rect(*centre, *centre).grown(plate, plate).moved(border.left, border.top)
     return None
 
 

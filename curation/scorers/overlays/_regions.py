@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from curation.scorers.overlays._network import CELL_PX
 from curation.scorers.overlays._planes import Edges
 from curation.scorers.overlays._repair import LIKELY
-from curation.scorers.overlays.bars import Box, Luma, evenly
+from curation.scorers.overlays.bars import Luma, Rect, evenly
 
 FindText = Callable[[NDArray[np.uint8]], Sequence[NDArray[np.float32]]]
 """An RGB image to the corners of its text boxes."""
@@ -59,7 +59,7 @@ _FINE = 4  # masks are enlarged so many times, to find edges inside their cells
 class Region:
     """A possible overlay, and in which of the frames it may be `shown`."""
 
-    box: Box
+    box: Rect
     cues: dict[str, float]
     shown: NDArray[np.bool_]
 
@@ -69,7 +69,7 @@ class Region:
         return _probability(self.cues)
 
 
-def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box, find_text: FindText) -> list[Region]:
+def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Rect, find_text: FindText) -> list[Region]:
     """Return the regions of `masks`, which cover `picture` in each of the frames. `shared`: see `SourceLayout`."""
     mean = _sharpened_mean(frames)
     wide = _wide_lines(mean, picture, find_text)
@@ -115,7 +115,7 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Box,
     return regions
 
 
-def patches(masks: Masks, level: Masks, picture: Box) -> Iterator[tuple[Box, Masks]]:
+def patches(masks: Masks, level: Masks, picture: Rect) -> Iterator[tuple[Rect, Masks]]:
     """The connected parts where `level` is above 1, each with its peak in every mask."""
     inside = cv2.resize(level, None, fx=_FINE, fy=_FINE) > 1
     _, labels, boxes, _ = cv2.connectedComponentsWithStats(inside.view(np.uint8))
@@ -123,7 +123,7 @@ def patches(masks: Masks, level: Masks, picture: Box) -> Iterator[tuple[Box, Mas
     cells = labels[_FINE // 2 :: _FINE, _FINE // 2 :: _FINE]
     for label in np.unique(cells[cells > 0]):
         x, y, width, height, _ = boxes[label]
-        box = Box(*(scale * (x, y, x + width, y + height)).round().astype(int).tolist())
+        box = Rect(*(scale * (x, y, x + width, y + height)).round().astype(int).tolist())
         if box.area:
             yield box.moved(picture.left, picture.top), np.sort(masks[:, cells == label])[:, -3:].mean(axis=1)
 
@@ -144,7 +144,7 @@ def _shown(patch: Luma, peaks: Masks) -> NDArray[np.bool_]:
     return np.asarray((peaks > _GONE) | (likeness > _ALIKE))
 
 
-def _track(line: Box, clearest: int, frames: Luma, picture: Box) -> dict[int, Box]:
+def _track(line: Rect, clearest: int, frames: Luma, picture: Rect) -> dict[int, Rect]:
     """Return by frame where a line of one frame has moved. The network loses it over busy scenery."""
     wanted, places = detail_of(line.of(frames[clearest])), {clearest: line}
     for numbers in (range(clearest - 1, -1, -1), range(clearest + 1, len(frames))):
@@ -155,11 +155,11 @@ def _track(line: Box, clearest: int, frames: Luma, picture: Box) -> dict[int, Bo
             _, best, _, (x, y) = cv2.minMaxLoc(matches)
             if best < _ALIKE:
                 break
-            place = places[number] = Box(x, y, x + line.width, y + line.height).moved(near.left, near.top)
+            place = places[number] = Rect(x, y, x + line.width, y + line.height).moved(near.left, near.top)
     return places
 
 
-def _drifts(track: dict[int, Box], frames: Luma, picture: Box) -> bool:
+def _drifts(track: dict[int, Rect], frames: Luma, picture: Rect) -> bool:
     """Whether a line moves along a straight path, and leaves behind what lies above it. Text of the scene does not."""
     numbers = sorted(track)
     corners = np.array([track[number][:2] for number in numbers], float)
@@ -173,7 +173,7 @@ def _drifts(track: dict[int, Box], frames: Luma, picture: Box) -> bool:
     return bool(np.median([cv2.matchTemplate(*pair, cv2.TM_CCORR_NORMED) for pair in pairwise(details)]) < _SAME)
 
 
-def _followed(region: Region, track: dict[int, Box]) -> Region:
+def _followed(region: Region, track: dict[int, Rect]) -> Region:
     """Add the frames and places to which its line has moved."""
     boxes, shown = [region.box], region.shown.copy()
     for number, place in track.items():
@@ -183,39 +183,39 @@ def _followed(region: Region, track: dict[int, Box]) -> Region:
     return Region(_around(boxes), region.cues, shown)
 
 
-def _around(boxes: Sequence[Box]) -> Box:
+def _around(boxes: Sequence[Rect]) -> Rect:
     edges = np.array(boxes)
-    return Box(*edges[:, :2].min(axis=0).tolist(), *edges[:, 2:].max(axis=0).tolist())
+    return Rect(*edges[:, :2].min(axis=0).tolist(), *edges[:, 2:].max(axis=0).tolist())
 
 
-def _touches(box: Box, others: Iterable[Box]) -> bool:
+def _touches(box: Rect, others: Iterable[Rect]) -> bool:
     return any(box.within(other).area for other in others)
 
 
-def read_lines(image: Luma, find_text: FindText) -> list[Box]:
+def read_lines(image: Luma, find_text: FindText) -> list[Rect]:
     """Return the boxes of the lines of text in an image."""
     padded = np.pad(image, [(0, -side % 32) for side in image.shape], "edge")  # PP-OCR would stretch it
     found = map(cv2.boundingRect, find_text(cv2.cvtColor(padded, cv2.COLOR_GRAY2RGB)))
-    return [Box(x, y, x + width, y + height) for x, y, width, height in found]
+    return [Rect(x, y, x + width, y + height) for x, y, width, height in found]
 
 
-def _lines(frame: Luma, box: Box, picture: Box, find_text: FindText) -> list[Box]:
+def _lines(frame: Luma, box: Rect, picture: Rect, find_text: FindText) -> list[Rect]:
     """The lines of text that the box covers a good part of."""
     near = box.grown(*_AROUND_PX).within(picture)
     lines = (line.moved(near.left, near.top).within(picture) for line in read_lines(near.of(frame), find_text))
     return [line for line in lines if 5 * line.within(box).area > line.area]
 
 
-def _wide_lines(mean: Luma, picture: Box, find_text: FindText) -> list[Box]:
+def _wide_lines(mean: Luma, picture: Rect, find_text: FindText) -> list[Rect]:
     """A stock library's mark can be too faint for the network. It is large, so half the size shows it."""
     halves = read_lines(cv2.resize(picture.of(mean), None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA), find_text)
-    lines = (Box(*(2 * edge for edge in half)).moved(picture.left, picture.top).within(picture) for half in halves)
+    lines = (Rect(*(2 * edge for edge in half)).moved(picture.left, picture.top).within(picture) for half in halves)
     return [line for line in lines if line.area and line.width > max(_WIDE * picture.width, 3 * line.height)]
 
 
 def _shared_marks(
-    masks: Masks, mean: Luma, shared: Edges, picture: Box, find_text: FindText
-) -> list[tuple[Box, Masks]]:
+    masks: Masks, mean: Luma, shared: Edges, picture: Rect, find_text: FindText
+) -> list[tuple[Rect, Masks]]:
     """Patches that stand out in the detail that the source's shots share: near a corner, or text anywhere."""
     detail = np.zeros((picture.height, picture.width), np.float32)
     detail[4:-4, 4:-4] = np.abs(picture.of(shared))[4:-4, 4:-4]  # the seams of bars are shared, too
@@ -234,13 +234,13 @@ def _shared_marks(
     return marks
 
 
-def _shows(mean: Luma, shared: Edges, box: Box) -> bool:
+def _shows(mean: Luma, shared: Edges, box: Rect) -> bool:
     """Whether this clip has the shared detail; some shots of a source have no logo."""
     own = box.of(mean).astype(np.float32) - cv2.blur(box.of(mean), (5, 5))
     return bool(cv2.matchTemplate(own, box.of(shared).astype(np.float32), cv2.TM_CCORR_NORMED).item() > _SAME)
 
 
-def _is_lone(shared: Edges | None, marks: Sequence[Box], picture: Box) -> bool:
+def _is_lone(shared: Edges | None, marks: Sequence[Rect], picture: Rect) -> bool:
     """Whether the marks have most of the shared detail. Before a fixed camera, the scenery has."""
     assert shared is not None
     inside = sum(np.abs(mark.of(shared)).sum() for mark in marks)
@@ -254,18 +254,18 @@ def _sharpened_mean(frames: Luma) -> Luma:
     return image
 
 
-def _is_centred_line(box: Box, picture: Box) -> bool:
+def _is_centred_line(box: Rect, picture: Rect) -> bool:
     offset = (box.left + box.right) / 2 - (picture.left + picture.right) / 2
     return abs(offset) < _OFF_CENTRE * picture.width and box.width > 2 * box.height
 
 
-def _stands_on_edge(box: Box, picture: Box) -> bool:
+def _stands_on_edge(box: Rect, picture: Rect) -> bool:
     """Whether the bottom edge cuts it off, as it does a counter or a lectern. An editor keeps a margin."""
     beside = min(box.left - picture.left, picture.right - box.right)
     return box.bottom >= picture.bottom and beside > _FREE_SIDE * picture.width
 
 
-def _is_in_corner(box: Box, picture: Box) -> bool:
+def _is_in_corner(box: Rect, picture: Rect) -> bool:
     sideways = min(box.right - picture.left, picture.right - box.left) / picture.width
     upright = min(box.bottom - picture.top, picture.bottom - box.top) / picture.height
     return max(sideways, upright) < _CORNER
@@ -287,7 +287,7 @@ _MARK_PX = 8  # around a region or beside a bar, which may belong to it
 _SAME_SCENERY = 0.35  # correlation of detail; tuning videos with faint marks stay below 0.15
 
 
-def moves(box: Box, number: int, frames: Luma, picture: Box) -> bool:
+def moves(box: Rect, number: int, frames: Luma, picture: Rect) -> bool:
     """Return whether the detail that the box has in the frame of this number lies a little aside in the others."""
     near = box.grown(_SCENE_AROUND_PX, _SCENE_AROUND_PX).within(picture)
     place = box.moved(-near.left, -near.top)
@@ -301,7 +301,7 @@ def moves(box: Box, number: int, frames: Luma, picture: Box) -> bool:
     return sum(map(is_aside, others)) > _MOVED * len(others)
 
 
-def is_fixed_camera(frames: Luma, shared: Edges | None, picture: Box, boxes: Iterable[Box]) -> bool:
+def is_fixed_camera(frames: Luma, shared: Edges | None, picture: Rect, boxes: Iterable[Rect]) -> bool:
     """Return whether the scenery outside the boxes stays in place: in the whole source, if its detail is `shared`."""
     first, lasting = detail_of(frames[0]), detail_of(frames[-1]) if shared is None else shared.astype(np.float32)
     for box in boxes:

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from curation.clips.mask import MASKED_FROM
 from curation.scorers.flaws.ranges import Flaw, runs_of
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.crop import Cropper
 
 # A repair aims at what the preset `clean` keeps; a test holds the two together.
@@ -33,14 +33,14 @@ _HARM = 0.5  # the fraction of a clip's worth that an overlay takes: one of 0.5 
 class Overlay(NamedTuple):
     """A possible overlay, and the frames of the clip in which it may show."""
 
-    box: Box
+    box: Rect
     probability: float
     during: tuple[range, ...]
 
     def shows_in(self, frames: range) -> bool:
         return any(each.start < frames.stop and frames.start < each.stop for each in self.during)
 
-    def is_inside(self, rectangle: Box) -> bool:
+    def is_inside(self, rectangle: Rect) -> bool:
         return 2 * self.box.within(rectangle).area > self.box.area
 
 
@@ -92,7 +92,7 @@ class Timeline(NamedTuple):
 class Repair(NamedTuple):
     """What is kept of a clip. The rectangle is empty if no crop removes the overlays."""
 
-    rectangle: Box
+    rectangle: Rect
     frames: range
 
     def left_of(self, overlays: Iterable[Overlay]) -> float:
@@ -102,7 +102,7 @@ class Repair(NamedTuple):
 
 
 def best_repair(
-    picture: Box, overlays: Sequence[Overlay], timeline: Timeline, cropper: Cropper, optional_from: float = LIKELY
+    picture: Rect, overlays: Sequence[Overlay], timeline: Timeline, cropper: Cropper, optional_from: float = LIKELY
 ) -> Repair:
     """Return the clean repair that is worth most, or if none is clean, the crop of the whole clip.
 

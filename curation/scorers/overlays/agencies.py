@@ -14,7 +14,7 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 from numpy.typing import NDArray
 
-from curation.scorers.overlays.bars import Box, Luma, evenly
+from curation.scorers.overlays.bars import Luma, Rect, evenly
 
 Detail = NDArray[np.float32]
 
@@ -42,7 +42,7 @@ class Match(NamedTuple):
     """Where an image is most like a template, their correlation, and by how many standard deviations it stands out."""
 
     correlation: float
-    box: Box
+    box: Rect
     deviations: float = 0.0
 
 
@@ -69,7 +69,7 @@ def reduced(detail: Detail, scale: float, top: float, size: tuple[int, int]) -> 
     return equalized(cv2.warpAffine(smooth, to_detail, size, flags=cv2.INTER_LINEAR | cv2.WARP_INVERSE_MAP))
 
 
-def agency_mark(frames: Luma, picture: Box) -> Box | None:
+def agency_mark(frames: Luma, picture: Rect) -> Rect | None:
     """Return the box of an agency's mark in this part of a clip's frames, if they have one."""
     middle = picture._replace(
         top=picture.top + round(_TOP * picture.height), bottom=picture.top + round(_BOTTOM * picture.height)
@@ -88,7 +88,7 @@ def best_match(detail: Detail) -> Match:
     """Return the best match of any template at any size that is centred in this `lasting_detail`."""
     scales = [scale for scale in _WIDTHS * detail.shape[1] / _WIDTH if _SMALLEST <= scale <= len(detail) / _HEIGHT]
     if not scales:
-        return Match(0.0, Box(0, 0, 0, 0))
+        return Match(0.0, Rect(0, 0, 0, 0))
     bands = (reduced(detail, scale, 0.0, (_WIDTH + _SHIFTS - 1, int(len(detail) / scale))) for scale in scales)
     by_scale = [_correlations(band) for band in bands]
     scale, best = max(zip(scales, by_scale, strict=True), key=lambda each: each[1].max())
@@ -96,7 +96,7 @@ def best_match(detail: Detail) -> Match:
     sides = (_templates()[1][which] + (-_WIDTH / 2, top) * 2) * scale + (detail.shape[1] / 2, 0) * 2
     everywhere = np.concatenate([each[which] for each in by_scale])
     deviations = (best.max() - everywhere.mean()) / (everywhere.std() + 1e-6)
-    return Match(float(best.max()), Box(*np.rint(sides).astype(int).tolist()), float(deviations))
+    return Match(float(best.max()), Rect(*np.rint(sides).astype(int).tolist()), float(deviations))
 
 
 def _correlations(band: Detail) -> Detail:

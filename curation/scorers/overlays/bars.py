@@ -37,7 +37,7 @@ _LIT = 0.5  # fraction of a line beside a black edge that must be clearly bright
 _VISIBLE, _SHARP = 8, 0.15  # a sharp seam's step in levels, and the fraction of it that those behind it may have
 
 
-class Box(NamedTuple):
+class Rect(NamedTuple):
     """A rectangle in pixels; `right` and `bottom` are exclusive."""
 
     left: int
@@ -64,17 +64,17 @@ class Box(NamedTuple):
         """This part of (..., H, W) images, as a view."""
         return images[..., max(0, self.top) : self.bottom, max(0, self.left) : self.right]
 
-    def grown(self, x: int, y: int) -> "Box":
+    def grown(self, x: int, y: int) -> "Rect":
         """With a margin on every side."""
-        return Box(self.left - x, self.top - y, self.right + x, self.bottom + y)
+        return Rect(self.left - x, self.top - y, self.right + x, self.bottom + y)
 
-    def moved(self, x: int, y: int) -> "Box":
+    def moved(self, x: int, y: int) -> "Rect":
         """Shifted right and down."""
-        return Box(self.left + x, self.top + y, self.right + x, self.bottom + y)
+        return Rect(self.left + x, self.top + y, self.right + x, self.bottom + y)
 
-    def within(self, other: "Box") -> "Box":
+    def within(self, other: "Rect") -> "Rect":
         """The intersection, which may be empty."""
-        return Box(*map(max, self[:2], other[:2]), *map(min, self[2:], other[2:]))
+        return Rect(*map(max, self[:2], other[:2]), *map(min, self[2:], other[2:]))
 
 
 def evenly(frames: np.ndarray, count: int) -> np.ndarray:
@@ -82,16 +82,16 @@ def evenly(frames: np.ndarray, count: int) -> np.ndarray:
     return frames if len(frames) <= count else frames[np.linspace(0, len(frames) - 1, count).round().astype(int)]
 
 
-def inside_bars(frames: Luma, of_source: Box | None = None) -> Box:
+def inside_bars(frames: Luma, of_source: Rect | None = None) -> Rect:
     """The image inside its bars. `of_source`, the result for the whole source, decides where a clip is too dark."""
     frames = evenly(frames, _FRAMES)
     return _inside_wide_bars(frames, of_source).within(_inside_black_edges(frames.max(axis=0)))
 
 
-def exact_edges(picture: Box, size: tuple[int, int], rows: Luma, columns: Luma) -> dict[str, float]:
+def exact_edges(picture: Rect, size: tuple[int, int], rows: Luma, columns: Luma) -> dict[str, float]:
     """The image's edges at sharp bars, as fractions, from `ClipLuma.lines`. `picture` is in a frame of `size`."""
     edges, views = {}, (rows, columns.mT, rows[..., ::-1], columns.mT[..., ::-1])
-    for name, at, side, lines in zip(Box._fields, picture, size * 2, views, strict=True):
+    for name, at, side, lines in zip(Rect._fields, picture, size * 2, views, strict=True):
         is_end, length = name in ("right", "bottom"), lines.shape[-1]
         bar = side - at if is_end else at
         first, last = max(0, (bar - 1) * length // side - 1), (bar + 1) * length // side + 1
@@ -103,11 +103,11 @@ def exact_edges(picture: Box, size: tuple[int, int], rows: Luma, columns: Luma) 
     return edges
 
 
-def _inside_black_edges(brightest: Luma) -> Box:
+def _inside_black_edges(brightest: Luma) -> Rect:
     """Captures of analogue video and padding encoders leave a few black lines, often on one side only."""
     height, width = brightest.shape
     left, top, right, bottom = map(_black_edge, (brightest.T, brightest, brightest.T[::-1], brightest[::-1]))
-    return Box(left, top, width - right, height - bottom)
+    return Rect(left, top, width - right, height - bottom)
 
 
 def _black_edge(brightest: Luma) -> int:
@@ -119,8 +119,8 @@ def _black_edge(brightest: Luma) -> int:
     return black if (rows[black + 1] > 2 * rows[black - 1] + _BLACK).mean() >= _LIT else 0
 
 
-def _inside_wide_bars(frames: Luma, of_source: Box | None) -> Box:
-    whole = Box(0, 0, frames.shape[2], frames.shape[1])
+def _inside_wide_bars(frames: Luma, of_source: Rect | None) -> Rect:
+    whole = Rect(0, 0, frames.shape[2], frames.shape[1])
     # An object before a plain wall has seams too. What fails the check may still lie between black bars.
     box = _inside(frames, of_source or whole, only_black=False)
     if box == whole or (box.area >= _SMALLEST * whole.area and _is_image(frames, box)):
@@ -129,7 +129,7 @@ def _inside_wide_bars(frames: Luma, of_source: Box | None) -> Box:
     return box if _is_image(frames, box) else whole
 
 
-def _inside(frames: Luma, known: Box, *, only_black: bool) -> Box:
+def _inside(frames: Luma, known: Rect, *, only_black: bool) -> Rect:
     _, height, width = frames.shape
     top, bottom = _bar_pair(frames, known.top, height - known.bottom, only_black)
     sideways = _transposed(frames[:, top : height - bottom])
@@ -138,21 +138,21 @@ def _inside(frames: Luma, known: Box, *, only_black: bool) -> Box:
         top, bottom = _bar_pair(frames[:, :, left : width - right], top, bottom, only_black)
     elif not (top or bottom or only_black):
         return _inside_four_bars(frames)
-    return Box(left, top, width - right, height - bottom)
+    return Rect(left, top, width - right, height - bottom)
 
 
-def _inside_four_bars(frames: Luma) -> Box:
+def _inside_four_bars(frames: Luma) -> Rect:
     """Return the image inside a frame on all sides. Its seams cross only the middle of the frames."""
     _, height, width = frames.shape
     left, right = _bar_pair(_transposed(frames[:, height // 4 : -height // 4]), 0, 0, only_black=False)
     if left and right:
         top, bottom = _bar_pair(frames[:, :, left : width - right], 0, 0, only_black=False)
         if top and bottom:
-            return Box(left, top, width - right, height - bottom)
-    return Box(0, 0, width, height)
+            return Rect(left, top, width - right, height - bottom)
+    return Rect(0, 0, width, height)
 
 
-def _is_image(frames: Luma, box: Box) -> bool:
+def _is_image(frames: Luma, box: Rect) -> bool:
     """Whether a box has the shape of a video, and what lies beside it does not go on behind it."""
     _, height, width = frames.shape
     if not min(_NARROWEST, width / height) <= box.width / box.height <= max(_FLATTEST, width / height):

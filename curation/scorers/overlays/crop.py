@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from curation.clips.delivery import HEADER_CROPS, MAX_LOSS, is_ample, plan_delivery
 from curation.scorers.overlays._face_network import Face
 from curation.scorers.overlays._subject import subject_weights
-from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.bars import Luma, Rect
 
 ENOUGH = 1 - MAX_LOSS
 """The fraction of the image that is enough for any crop."""
@@ -41,7 +41,7 @@ class Cropper:
 
     def __init__(
         self,
-        picture: Box,
+        picture: Rect,
         faces: Sequence[Face],
         subject: NDArray[np.float32],
         size_px: Sequence[float] = (0, 0),
@@ -56,13 +56,13 @@ class Cropper:
         main = main_faces(faces)
         self._faces = [Face(face, p if face in main else min(p, _MINOR_FACE)) for face, p in faces]
 
-    def best_rectangle(self, overlays: Sequence[Box]) -> Box:
+    def best_rectangle(self, overlays: Sequence[Rect]) -> Rect:
         """Return the best rectangle without these boxes. It is empty if each cuts a main face or loses the subject."""
         allowed = filter(self._is_harmless, free_rectangles(self._picture, overlays))
         left, top, _, _ = self._picture
-        return max(allowed, key=self._rank, default=Box(left, top, left, top))
+        return max(allowed, key=self._rank, default=Rect(left, top, left, top))
 
-    def leaves_enough(self, box: Box) -> bool:
+    def leaves_enough(self, box: Rect) -> bool:
         """Return whether `crop: auto` accepts a crop: it keeps most of the image, or a large part with the subject."""
         picture = self._picture
         if box.area >= ENOUGH * picture.area:
@@ -70,15 +70,15 @@ class Cropper:
         sides_px = np.multiply(self._size_px, (box.width / picture.width, box.height / picture.height))
         return bool(is_ample(1 - box.area / picture.area, _ROUNDING * sides_px.min(), self.subject_in(box)))
 
-    def subject_in(self, box: Box) -> float:
+    def subject_in(self, box: Rect) -> float:
         """Return the fraction of the subject that lies in a box."""
         return round(self._fraction(self._core, box), 3)
 
-    def _rank(self, box: Box) -> tuple[bool, float]:
+    def _rank(self, box: Rect) -> tuple[bool, float]:
         spared = math.prod(1 - _FACE_RISK * p for p in self._cut_faces(box))
         return self.leaves_enough(box), self._fraction(self._worth, box) * spared
 
-    def _is_harmless(self, box: Box) -> bool:
+    def _is_harmless(self, box: Rect) -> bool:
         if max(self._cut_faces(box), default=0) >= CERTAIN_FACE:
             return False
         if box.area < (1 - _LARGE_CROP) * self._picture.area and self.subject_in(box) < _MOST_OF_SUBJECT:
@@ -87,34 +87,34 @@ class Cropper:
             return False
         return self._fraction(self._worth, box) >= _KEPT_OF_SUBJECT * box.area / self._picture.area
 
-    def _cut_faces(self, box: Box) -> list[float]:
+    def _cut_faces(self, box: Rect) -> list[float]:
         """Return the probabilities of the faces that a crop cuts."""
         picture = self._picture
         return [p for face, p in self._faces if face.within(box).area < _KEPT_OF_FACE * face.within(picture).area]
 
-    def _fraction(self, sums: NDArray[np.float64], box: Box) -> float:
+    def _fraction(self, sums: NDArray[np.float64], box: Rect) -> float:
         left, top, right, bottom = box.moved(-self._picture.left, -self._picture.top)
         return float((sums[bottom, right] - sums[top, right] - sums[bottom, left] + sums[top, left]) / sums[-1, -1])
 
 
-def main_faces(faces: Sequence[Face]) -> list[Box]:
+def main_faces(faces: Sequence[Face]) -> list[Rect]:
     """The certain ones that are not much smaller than the largest."""
     boxes = [box for box, probability in faces if probability >= CERTAIN_FACE and box.area]
     least = _MAIN_FACE * max((box.area for box in boxes), default=0)
     return [box for box in boxes if box.area >= least]
 
 
-def free_rectangles(picture: Box, overlays: Sequence[Box]) -> Iterator[Box]:
+def free_rectangles(picture: Rect, overlays: Sequence[Rect]) -> Iterator[Rect]:
     """Rectangles in `picture` that touch no overlay, among them all that cannot grow."""
     downward = sorted((box for each in overlays if (box := each.within(picture)).area), key=lambda box: box.top)
-    floor = Box(picture.left, picture.bottom, picture.right, picture.bottom)
+    floor = Rect(picture.left, picture.bottom, picture.right, picture.bottom)
     lefts = sorted({picture.left, *(box.right for box in downward)})
     rights = sorted({picture.right, *(box.left for box in downward)})
     for left, right in itertools.product(lefts, rights):
         top = picture.top
         for box in (*downward, floor):
             if box.left < right and box.right > left:
-                if (free := Box(left, top, right, box.top)).area:
+                if (free := Rect(left, top, right, box.top)).area:
                     yield free
                 top = max(top, box.bottom)
 
@@ -147,7 +147,7 @@ def aligned_columns(row: Mapping[str, Any], frames: Luma, crop_limit: float) -> 
         return {}
     scale = frames.shape[2] / width
     sides = box.left, box.top, box.left + box.width, box.top + box.height
-    rectangle = Box(*(round(side * scale) for side in sides)).within(Box(0, 0, frames.shape[2], frames.shape[1]))
+    rectangle = Rect(*(round(side * scale) for side in sides)).within(Rect(0, 0, frames.shape[2], frames.shape[1]))
     strip = rectangle._replace(right=round(moved.left * scale))
     keeps_subject = Cropper(rectangle, [], subject_weights(frames, rectangle, [])).best_rectangle([strip]).area > 0
     return columns if keeps_subject else {}

@@ -19,14 +19,14 @@ from curation.clips.mask import OVERLAY_BOXES
 from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, POSSIBLE, Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import subject_motion, weights_of
-from curation.scorers.overlays.bars import Box, evenly
+from curation.scorers.overlays.bars import Rect, evenly
 from curation.scorers.overlays.crop import Cropper
 from curation.scorers.overlays.overlays import FACE_FRAMES, faces_of_scene
 
 Row = Mapping[str, Any]
 
 _SIDE = 256  # of the square that stands for the image inside the bars
-_IMAGE = Box(0, 0, _SIDE, _SIDE)
+_IMAGE = Rect(0, 0, _SIDE, _SIDE)
 _STORED_CELLS = 16  # of the motion, each way
 _SHORTEST_S = 2.0  # that a new trim may leave: the default of `clips.min`
 _ROUNDING = 0.05  # of a cell or a frame, which stored sides and times may be off by
@@ -49,7 +49,7 @@ def measure_subject(rgb: NDArray[np.uint8], row: Row) -> Subject:
     """Find the faces and the motion in a stored clip's whole frames at 2 fps."""
     frames = np.stack([cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in rgb])
     size = np.tile(frames.shape[:0:-1], 2)
-    image = Box(*np.rint(_inside_bars(row) * size).astype(int).tolist())
+    image = Rect(*np.rint(_inside_bars(row) * size).astype(int).tolist())
     found = (face for frame in evenly(frames, FACE_FRAMES) for face in _face_network().find(frame))
     faces = [np.append(box / size, probability).round(3).tolist() for box, probability in found]
     motion = np.zeros((_STORED_CELLS, _STORED_CELLS))
@@ -68,15 +68,15 @@ def repair_columns(row: Row, subjects: Sequence[Subject], may_grow: bool) -> dic
     image = _inside_bars(row)
     corner, size = np.tile(image[:2], 2), np.tile(image[2:] - image[:2], 2)
 
-    def in_image(sides: Sequence[float]) -> Box:
+    def in_image(sides: Sequence[float]) -> Rect:
         left, top, right, bottom = (sides - corner) / size * _SIDE
         across, down = _touched(left, right), _touched(top, bottom)
-        return Box(across.start, down.start, across.stop, down.stop).within(_IMAGE)
+        return Rect(across.start, down.start, across.stop, down.stop).within(_IMAGE)
 
     def as_overlay(box: Row) -> Overlay:
         frames = _touched(*(box[edge] / row["duration_s"] * row["frames"] for edge in ("start_s", "end_s")))
         during = range(frames.start, min(frames.stop, row["frames"]))
-        return Overlay(in_image([box[side] for side in Box._fields]), box["probability"], (during,))
+        return Overlay(in_image([box[side] for side in Rect._fields]), box["probability"], (during,))
 
     overlays = [each for each in map(as_overlay, row[OVERLAY_BOXES]) if each.box.area]
     timeline = _timeline(row, may_grow)
@@ -94,10 +94,10 @@ def repair_columns(row: Row, subjects: Sequence[Subject], may_grow: bool) -> dic
     repair = best_repair(_IMAGE, overlays, timeline, cropper, optional_from=LIKELY if has_subject else POSSIBLE)
 
     # A bar may end inside the next pixel.
-    safe = Box(*np.where(image == (0, 0, 1, 1), _IMAGE, _IMAGE.grown(-1, -1)).tolist())
+    safe = Rect(*np.where(image == (0, 0, 1, 1), _IMAGE, _IMAGE.grown(-1, -1)).tolist())
     rectangle = repair.rectangle.within(safe) if repair.rectangle.area else repair.rectangle
     sides = corner + np.array(rectangle) / _SIDE * size
-    columns: dict[str, Any] = {f"clean_{name}": float(side) for name, side in zip(Box._fields, sides, strict=True)}
+    columns: dict[str, Any] = {f"clean_{name}": float(side) for name, side in zip(Rect._fields, sides, strict=True)}
     columns["crop_area"] = float(rectangle.area / _IMAGE.area * size[0] * size[1])
     if has_subject:
         columns[CROP_SUBJECT] = cropper.subject_in(repair.rectangle)
@@ -111,7 +111,7 @@ def _face_network() -> FaceNetwork:
 
 
 def _inside_bars(row: Row) -> NDArray[np.float64]:
-    return np.array([row[f"crop_{side}"] for side in Box._fields] if row["picture_area"] else [0.0, 0.0, 1.0, 1.0])
+    return np.array([row[f"crop_{side}"] for side in Rect._fields] if row["picture_area"] else [0.0, 0.0, 1.0, 1.0])
 
 
 def _touched(start: float, end: float) -> range:
@@ -121,7 +121,7 @@ def _touched(start: float, end: float) -> range:
 def _faces(row: Row, subjects: Sequence[Subject]) -> list[list[float]]:
     if subjects or row["face_left"] is None:
         return [face for subject in subjects for face in subject.faces]
-    return [[*(row[f"face_{side}"] for side in Box._fields), 1.0]]
+    return [[*(row[f"face_{side}"] for side in Rect._fields), 1.0]]
 
 
 def _timeline(row: Row, may_grow: bool) -> Timeline:

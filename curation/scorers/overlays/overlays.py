@@ -22,7 +22,7 @@ from curation.scorers.overlays._regions import FindText, Region, find_regions, p
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, Overlay, Repair, Timeline, best_repair
 from curation.scorers.overlays._searched import AllFrames, searched_frames
 from curation.scorers.overlays._subject import framing_weights, subject_weights
-from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
+from curation.scorers.overlays.bars import Luma, Rect, evenly, inside_bars
 from curation.scorers.overlays.crop import Cropper, main_faces
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
@@ -39,7 +39,7 @@ _SMALLEST_CHECKED = 0.25  # of the image; `crop: auto` accepts no smaller crop
 class SourceLayout:
     """What a whole source shows: the image inside its bars, the detail that its shots share, and frames of them."""
 
-    picture: Box
+    picture: Rect
     shared: Edges | None
     frames: Luma | None = None
 
@@ -68,11 +68,11 @@ class Findings:
         subject: the fraction of the subject that lies in the rectangle.
     """
 
-    overlays: list[Box]
-    rectangle: Box
+    overlays: list[Rect]
+    rectangle: Rect
     left: float
     kinds: dict[str, float]
-    faces: Box | None = None
+    faces: Rect | None = None
     frames: range = range(0)
     possible: Sequence[Overlay] = ()
     flawed: Sequence[Flaw] = ()
@@ -92,7 +92,7 @@ class OverlaySearch:
     def search(
         self,
         frames: Luma,
-        picture: Box,
+        picture: Rect,
         source: SourceLayout | None,
         timeline: Timeline | None = None,
         clip: AllFrames | None = None,
@@ -164,13 +164,13 @@ class OverlaySearch:
         return kinds
 
     def look(
-        self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]
+        self, frames: Luma, shared: Edges | None, box: Rect, numbers: Sequence[int]
     ) -> tuple[Prediction, list[Region]]:
         """Return what the network sees in this part of the frames with these numbers, and its regions."""
         seen = self._predict(frames, shared, box, numbers)
         return seen, find_regions(seen.overlay, frames[list(numbers)], shared, box, self._find_text)
 
-    def _predict(self, frames: Luma, shared: Edges | None, box: Box, numbers: Sequence[int]) -> Prediction:
+    def _predict(self, frames: Luma, shared: Edges | None, box: Rect, numbers: Sequence[int]) -> Prediction:
         size = size_for(box.width, box.height)
         resized = np.stack([cv2.resize(frame, size) for frame in box.of(frames)])
         planes = Planes(resized, None if shared is None else cv2.resize(box.of(shared), size))
@@ -198,7 +198,7 @@ def is_on_black(frames: Luma) -> bool:
     return 2 * sum(map(shows_logo, frames)) > len(frames)
 
 
-def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Box]) -> list[Face]:
+def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Rect]) -> list[Face]:
     """Leave out the faces that are part of a logo or a sticker."""
     return [Face(box, p) for box, p in faces if all(box.within(each).area < 0.8 * box.area for each in overlays)]
 
@@ -207,11 +207,11 @@ def _no_text(image: np.ndarray) -> list[np.ndarray]:
     return []
 
 
-def _button_of_source(source: SourceLayout | None) -> Box | None:
+def _button_of_source(source: SourceLayout | None) -> Rect | None:
     return None if source is None or source.frames is None else floating_button(source.frames)
 
 
-def _certain(overlays: Sequence[Overlay], frame: int | None = None) -> list[Box]:
+def _certain(overlays: Sequence[Overlay], frame: int | None = None) -> list[Rect]:
     """The boxes of the certain ones, in one frame of the clip or in any."""
     shown = overlays if frame is None else [each for each in overlays if each.shows_in(range(frame, frame + 1))]
     return [each.box for each in shown if each.probability >= CERTAIN]
@@ -221,8 +221,8 @@ def _kinds(of_frames: np.ndarray) -> dict[str, float]:
     return dict(zip(KINDS, of_frames.mean(axis=0).tolist(), strict=True))
 
 
-def _around_main(faces: Sequence[Face]) -> Box | None:
+def _around_main(faces: Sequence[Face]) -> Rect | None:
     if not (boxes := main_faces(faces)):
         return None
     lefts, tops, rights, bottoms = zip(*boxes, strict=True)
-    return Box(min(lefts), min(tops), max(rights), max(bottoms))
+    return Rect(min(lefts), min(tops), max(rights), max(bottoms))

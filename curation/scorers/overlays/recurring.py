@@ -10,7 +10,7 @@ import cv2
 import numpy as np
 
 from curation.scorers.overlays.agencies import Detail, Match, equalized, lasting_detail
-from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.bars import Luma, Rect
 
 _SHIFT_PX = 4  # by which a mark may lie aside in another video
 _SMALLEST_PX, _LARGEST = 12, 0.2  # a mark's sides, and its fraction of the frame
@@ -24,7 +24,7 @@ class Example(NamedTuple):
     """A video's `detail_of`, the boxes of its lasting overlays, and whether a person has drawn them."""
 
     detail: Detail
-    boxes: Sequence[Box]
+    boxes: Sequence[Rect]
     is_drawn: bool
 
 
@@ -32,7 +32,7 @@ class Template(NamedTuple):
     """A mark's detail, its box in frames of this height and width, and how many different scenes it is the mean of."""
 
     detail: Detail
-    box: Box
+    box: Rect
     shape: tuple[int, ...]
     scenes: int = 1
 
@@ -50,7 +50,7 @@ class Template(NamedTuple):
         """Return where a video's `detail_of` shows this mark, if it does."""
         if detail.shape != self.shape:
             return None
-        near = self.box.grown(_SHIFT_PX, _SHIFT_PX).within(Box(0, 0, *self.shape[::-1]))
+        near = self.box.grown(_SHIFT_PX, _SHIFT_PX).within(Rect(0, 0, *self.shape[::-1]))
         _, best, _, (x, y) = cv2.minMaxLoc(cv2.matchTemplate(near.of(detail), self.detail, cv2.TM_CCORR_NORMED))
         place = self.box.moved(near.left + x - self.box.left, near.top + y - self.box.top)
         return Match(best, place) if best >= max(_LEAST, _BY_CHANCE / self.box.area**0.5) else None
@@ -78,7 +78,7 @@ def learn_templates(examples: Sequence[Example]) -> list[Template]:
     return templates[:_MOST_MARKS]
 
 
-def _of_different_scenes(showing: Iterable[tuple[Detail, Box]]) -> list[Detail]:
+def _of_different_scenes(showing: Iterable[tuple[Detail, Rect]]) -> list[Detail]:
     """Return one box of each scene. A sign before a fixed camera recurs too, but with all that is around it."""
     scenes: list[Detail] = []
     patches = []

@@ -169,7 +169,7 @@ class Overlays(BuiltIn):
 
     def _score(self, clip: ClipInput) -> Any:
         from curation.scorers.frames import box_columns, frames_of
-        from curation.scorers.overlays.bars import Box, exact_edges
+        from curation.scorers.overlays.bars import Rect, exact_edges
 
         seen = frames_of(clip)
         picture, (count, height, width) = seen.picture, seen.sampled.shape
@@ -181,7 +181,7 @@ class Overlays(BuiltIn):
         for box in found.overlays:
             box.of(covered)[:] = True
         left, top, right, bottom = picture  # a bar may end inside the next pixel
-        safe = Box(left + (left > 0), top + (top > 0), right - (right < width), bottom - (bottom < height))
+        safe = Rect(left + (left > 0), top + (top > 0), right - (right < width), bottom - (bottom < height))
         rectangle = found.rectangle.within(safe) if found.rectangle.area else found.rectangle
         columns: dict[str, Any] = box_columns(rectangle, (height, width), "crop_area", "clean") | found.kinds
         if rectangle.area and seen.lines:  # CLIP notices a needless margin of even 2 px
@@ -189,7 +189,7 @@ class Overlays(BuiltIn):
                 if getattr(found.rectangle, name) == getattr(picture, name):
                     columns[f"clean_{name}"] = at
         if found.faces:
-            edges = zip(Box._fields, found.faces, (width, height) * 2, strict=True)
+            edges = zip(Rect._fields, found.faces, (width, height) * 2, strict=True)
             columns |= {f"face_{name}": at / side for name, at, side in edges}
         columns[CROP_SUBJECT] = found.subject
         columns["overlay_boxes"] = _stored_boxes(found.possible, timeline, (width, height))

@@ -27,7 +27,7 @@ from curation.errors import CannotDecode
 from curation.machine import cpu_count
 from curation.plural import plural
 from curation.scorers.overlays.agencies import Detail
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.recurring import Example, Template, detail_of, learn_templates
 from curation.scorers.overlays.scorer import Overlays
 from curation.stored_records import parse_record
@@ -149,7 +149,7 @@ def read_cache(dataset: Dataset) -> MarkCache:
     try:
         saved = parse_record(dict, read_migrated(dataset.storage, FILE), dataset.storage.url(FILE))
         templates = [
-            Template(np.array(detail, np.float32), Box(*box), tuple(shape), scenes)
+            Template(np.array(detail, np.float32), Rect(*box), tuple(shape), scenes)
             for detail, box, shape, scenes in saved["templates"]
         ]
         showing = list(map(_decoded, saved["showing"]))
@@ -328,7 +328,7 @@ def _lasting_boxes(row: Row) -> list[Sides]:
 
 def _example(row: Row, detail: Detail, is_drawn: bool) -> Example:
     boxes = np.rint(np.multiply(_lasting_boxes(row), detail.shape[::-1] * 2)).astype(int).tolist()
-    return Example(detail, [Box(*box) for box in boxes], is_drawn)
+    return Example(detail, [Rect(*box) for box in boxes], is_drawn)
 
 
 def _mark(

@@ -12,7 +12,7 @@ from pathlib import Path
 import numpy as np
 
 from curation.scorers.overlays._face_network import HEIGHTS_PX, WEIGHTS, FaceNetwork
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.crop import CERTAIN_FACE
 from tests.benchmarks.harness import find_listed, new_parser, print_table, read_list, with_interval
 from tests.networks.overlays.faces import Labelled, boxed_frames
@@ -20,14 +20,14 @@ from tests.networks.overlays.faces import Labelled, boxed_frames
 _FOUND, _FALSE = 0.25, 0.1  # intersection over union; a cartoon's face has no agreed outline
 
 
-def _overlap(one: Box, other: Box) -> float:
+def _overlap(one: Rect, other: Rect) -> float:
     common = one.within(other).area
     return common / max(1, one.area + other.area - common)
 
 
 def tally(network: FaceNetwork, labelled: Labelled, least: float) -> tuple[int, int, int]:
     """Return a frame's faces, those that are found with more than this probability, and the false boxes."""
-    boxes = [Box(*edges) for edges in labelled.boxes.round().astype(int).tolist()]
+    boxes = [Rect(*edges) for edges in labelled.boxes.round().astype(int).tolist()]
     faces = [box for box, sure in zip(boxes, labelled.sure, strict=True) if sure and box.height >= HEIGHTS_PX[0]]
     seen = [box for box, probability in network.find(labelled.frame) if probability > least]
     found = sum(any(_overlap(face, box) > _FOUND for box in seen) for face in faces)

@@ -19,7 +19,7 @@ from rich.progress import track
 
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Planes, most_different, shared_edges, size_for
-from curation.scorers.overlays.bars import Box, evenly
+from curation.scorers.overlays.bars import Rect, evenly
 from tests.benchmarks.clean_clips.clean_labels import MAX_CLIPS, WHOLE, Labels, find_videos
 from tests.benchmarks.harness import new_parser, print_table, with_interval
 from tests.networks.overlays.footage import FPS, VIDEOS, decoded
@@ -86,11 +86,11 @@ def _clip_peaks(seen: Prediction, times_s: np.ndarray, clip: Labels) -> Iterator
         yield f"false {kind}", [kinds[kind]]
 
 
-def _scaled(box: Sequence[float], image: Sequence[float], shape: Sequence[int]) -> Box:
+def _scaled(box: Sequence[float], image: Sequence[float], shape: Sequence[int]) -> Rect:
     """A box in percent of the frame, in the rows and columns of an array of this `shape` that shows `image`."""
     start, end = np.reshape(image, (2, 2))
     corners = ((np.reshape(box, (2, 2)) - start) / (end - start)).clip(0, 1) * shape[::-1]
-    return Box(*np.floor(corners[0]).astype(int).tolist(), *np.ceil(corners[1]).astype(int).tolist())
+    return Rect(*np.floor(corners[0]).astype(int).tolist(), *np.ceil(corners[1]).astype(int).tolist())
 
 
 def _peaks(masks: np.ndarray) -> np.ndarray:

@@ -18,7 +18,7 @@ from curation.scorers.overlays._network import Network
 from curation.scorers.overlays._regions import WEIGHTS, Region
 from curation.scorers.overlays._repair import CERTAIN
 from curation.scorers.overlays._searched import _EVEN
-from curation.scorers.overlays.bars import Box, evenly, inside_bars
+from curation.scorers.overlays.bars import Rect, evenly, inside_bars
 from curation.scorers.overlays.overlays import OverlaySearch, source_layout
 from tests.benchmarks.clean_clips import clean_labels
 from tests.benchmarks.harness import file_hash, new_parser
@@ -57,9 +57,9 @@ def labelled_regions(
         shown = evenly(frames[first:stop], _EVEN)
         if len(shown) < 2:
             continue
-        true = [Box(*(scale * box[:4]).round()) for name in ("logo", "subtitles") for box in clip.get(name, ())]
-        unknown = [Box(*(scale * box).round()) for box in clip.get("unknown", ())]
-        labelled = Box(*(scale * clip.get("inside_bars", clean_labels.WHOLE)).round())
+        true = [Rect(*(scale * box[:4]).round()) for name in ("logo", "subtitles") for box in clip.get(name, ())]
+        unknown = [Rect(*(scale * box).round()) for box in clip.get("unknown", ())]
+        labelled = Rect(*(scale * clip.get("inside_bars", clean_labels.WHOLE)).round())
         picture = inside_bars(shown, layout.picture)
         _, regions = search.look(shown, layout.shared, picture, range(len(shown)))
         for region in regions:
@@ -69,7 +69,7 @@ def labelled_regions(
                 yield region, is_true
 
 
-def _meets(box: Box, others: list[Box]) -> bool:
+def _meets(box: Rect, others: list[Rect]) -> bool:
     return any(box.within(other).area > 0.3 * min(box.area, other.area) for other in others)
 
 

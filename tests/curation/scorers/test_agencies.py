@@ -5,7 +5,7 @@ import numpy as np
 import pytest
 
 from curation.scorers.overlays.agencies import TEMPLATES, agency_mark, best_match, lasting_detail
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from tests.curation.scorers.test_overlays import FRAME, findings, is_kept, write
 from tests.curation.scorers.test_quality import SHOTS, luma
 
@@ -18,7 +18,7 @@ def marked(number, width, top):
     with np.load(TEMPLATES) as stored:
         template = stored["templates"][number].astype(np.float32)
     mark = cv2.resize(template, None, fx=width / 128, fy=width / 128, interpolation=cv2.INTER_CUBIC)
-    box = Box(256 - width // 2, top, 256 + width // 2, top + len(mark))
+    box = Rect(256 - width // 2, top, 256 + width // 2, top + len(mark))
     frames = STILL.astype(np.float32)
     box.of(frames)[:] += 12 * mark
     return frames.clip(0, 255).astype(np.uint8), box
@@ -44,7 +44,7 @@ def test_a_centred_title_is_no_agency(text):
     frames = STILL.copy()
     write(frames, text, 256 - 8 * len(text), 170, size=1.0)
     assert agency_mark(frames, FRAME) is None
-    assert agency_mark(frames[:, :20, :20], Box(0, 0, 20, 20)) is None
+    assert agency_mark(frames[:, :20, :20], Rect(0, 0, 20, 20)) is None
 
 
 def test_a_mark_on_a_detailed_scene_stands_out_although_its_correlation_is_low():

@@ -11,15 +11,15 @@ from curation.scorers.overlays._fades import dark_ranges
 from curation.scorers.overlays._regions import _shown
 from curation.scorers.overlays._repair import Overlay, Timeline, best_repair, trim_reason
 from curation.scorers.overlays._subject import framing_weights
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.crop import Cropper
 from curation.video.repeats import stutter
 from tests.curation.scorers.test_overlays import write
 from tests.curation.scorers.test_quality import SHOTS, luma
 
 pytestmark = pytest.mark.quick
-FRAME, SUBTITLE, TITLE = Box(0, 0, 512, 288), Box(100, 230, 400, 288), Box(60, 100, 450, 180)
-ABOVE, LOGO = Box(0, 0, 512, 230), Box(440, 0, 512, 26)
+FRAME, SUBTITLE, TITLE = Rect(0, 0, 512, 288), Rect(100, 230, 400, 288), Rect(60, 100, 450, 180)
+ABOVE, LOGO = Rect(0, 0, 512, 230), Rect(440, 0, 512, 26)
 TEN_SECONDS = Timeline(np.arange(0, 100, 5), np.arange(101) / 10, min_s=2)
 
 
@@ -37,7 +37,7 @@ def repair(overlays, *flawed):
         ([(TITLE, 0.9, (range(10), range(40, 50)))], (FRAME, range(50, 100))),
         ([(TITLE, 0.7, (range(10),))], (FRAME, range(10, 100))),
         ([(TITLE, 0.3, (range(10),))], (FRAME, range(100))),
-        *(([(LOGO, p, (range(100),))], (Box(0, 26, 512, 288), range(100))) for p in (0.6, 0.7, 0.85)),
+        *(([(LOGO, p, (range(100),))], (Rect(0, 26, 512, 288), range(100))) for p in (0.6, 0.7, 0.85)),
         ([(LOGO, 0.55, (range(100),))], (FRAME, range(100))),
         ([(SUBTITLE, 0.4, (range(100),))], (FRAME, range(100))),
         ([(SUBTITLE, 0.7, (range(100),))], (ABOVE, range(100))),
@@ -107,17 +107,17 @@ def test_a_stop_in_sped_up_footage_is_no_stutter():
 @pytest.mark.parametrize(("top", "is_cropped"), [(225, True), (190, False)])
 def test_only_a_small_crop_may_take_a_part_of_the_subject(top, is_cropped):
     worth = np.ones((288, 512), np.float32)
-    Box(200, 100, 300, 280).of(worth)[:] = 1.5
-    assert bool(Cropper(FRAME, [], worth).best_rectangle([Box(0, top, 512, 288)]).area) == is_cropped
+    Rect(200, 100, 300, 280).of(worth)[:] = 1.5
+    assert bool(Cropper(FRAME, [], worth).best_rectangle([Rect(0, top, 512, 288)]).area) == is_cropped
 
 
 @pytest.mark.parametrize(
     ("banner_top", "is_cropped"), [(235, True), (175, False)], ids=["below the chest", "at the neck"]
 )
 def test_a_crop_keeps_the_upper_body_of_a_person_who_only_talks(banner_top, is_cropped):
-    face, worth = Box(226, 90, 286, 165), np.ones((288, 512), np.float32)
+    face, worth = Rect(226, 90, 286, 165), np.ones((288, 512), np.float32)
     face.of(worth)[:] = 5
-    banner, faces = [Box(0, banner_top, 512, 288)], [Face(face, 0.99)]
+    banner, faces = [Rect(0, banner_top, 512, 288)], [Face(face, 0.99)]
     assert Cropper(FRAME, faces, worth + np.linspace(1, 0, 288, dtype=np.float32)[:, None]).best_rectangle(banner).area
     cropper = Cropper(FRAME, faces, worth, framing=framing_weights(FRAME, [face]))
     assert bool(cropper.best_rectangle(banner).area) == is_cropped

@@ -8,7 +8,7 @@ import pytest
 
 from curation.errors import CannotScore
 from curation.scorers.flaws.measures import as_grey, black_fraction, frozen_fraction
-from curation.scorers.overlays.bars import Box, inside_bars
+from curation.scorers.overlays.bars import Rect, inside_bars
 from tests.curation.scorers.camera_moves import camera_move, shifts
 from tests.media import film_frames
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.quick
 class Flaws(NamedTuple):
     black: float
     frozen: float
-    picture: Box
+    picture: Rect
 
 
 def find_flaws(frames: np.ndarray, shown_s: np.ndarray | None = None) -> Flaws:
@@ -27,8 +27,8 @@ def find_flaws(frames: np.ndarray, shown_s: np.ndarray | None = None) -> Flaws:
     return Flaws(black_fraction(grey, shown_s), frozen_fraction(grey, shown_s), inside_bars(grey))
 
 
-def whole(frames: np.ndarray) -> Box:
-    return Box(0, 0, frames.shape[2], frames.shape[1])
+def whole(frames: np.ndarray) -> Rect:
+    return Rect(0, 0, frames.shape[2], frames.shape[1])
 
 
 @pytest.fixture(scope="module")

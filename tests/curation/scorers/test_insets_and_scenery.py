@@ -7,7 +7,7 @@ import pytest
 from curation.scorers.overlays._insets import corner_inset, has_straight_outline
 from curation.scorers.overlays._planes import shared_edges
 from curation.scorers.overlays._regions import find_regions
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.overlays import is_on_black
 from curation.scorers.text.text_area import PPOCRTextArea
 from tests.curation.scorers.test_overlays import FRAME, findings, is_kept, write
@@ -29,7 +29,7 @@ def with_inset(box, *, is_round, moves=True):
 
 @pytest.mark.parametrize(
     ("box", "is_round"),
-    [(Box(362, 198, 502, 278), False), (Box(0, 0, 100, 76), False), (Box(10, 192, 98, 280), True)],
+    [(Rect(362, 198, 502, 278), False), (Rect(0, 0, 100, 76), False), (Rect(10, 192, 98, 280), True)],
 )
 def test_an_inset_is_cropped_away(box, is_round):
     frames = with_inset(box, is_round=is_round)
@@ -40,21 +40,21 @@ def test_an_inset_is_cropped_away(box, is_round):
 
 
 def test_an_inset_is_found_between_bars_and_a_tiny_image_has_none():
-    frames = with_inset(Box(362, 198, 502, 278), is_round=False)
+    frames = with_inset(Rect(362, 198, 502, 278), is_round=False)
     padded = np.pad(frames, ((0, 0), (40, 40), (0, 0)))
     assert corner_inset(padded, FRAME.moved(0, 40)) == corner_inset(frames, FRAME).moved(0, 40)
-    assert corner_inset(frames, Box(0, 0, 512, 20)) is None
+    assert corner_inset(frames, Rect(0, 0, 512, 20)) is None
 
 
 def test_a_weak_outline_counts_where_the_network_suspects_an_inset():
-    frames = with_inset(Box(362, 198, 502, 278), is_round=False)
+    frames = with_inset(Rect(362, 198, 502, 278), is_round=False)
     frames[:, 190:206, 362:392] = 128  # its corner does not stand out from the scene
     assert corner_inset(frames, FRAME) is None
     assert corner_inset(frames, FRAME, is_suspected=True) is not None
 
 
 def test_a_painting_or_a_texture_before_a_fixed_camera_is_no_inset():
-    painting = with_inset(Box(362, 198, 502, 278), is_round=False, moves=False)[[0] * 4]
+    painting = with_inset(Rect(362, 198, 502, 278), is_round=False, moves=False)[[0] * 4]
     assert corner_inset(painting, FRAME) is None
     texture = np.random.default_rng(0).integers(0, 256, (1, 288, 512), np.uint8).repeat(4, axis=0)
     texture[2:] //= 2  # the light changes
@@ -83,7 +83,7 @@ def test_a_dark_scene_is_no_logo():
 
 @pytest.mark.parametrize(("is_fixed", "peak", "regions"), [(True, 0.7, 0), (True, 0.99, 1), (False, 0.7, 1)])
 def test_before_a_fixed_camera_only_what_the_network_is_sure_of_counts(is_fixed, peak, regions):
-    scene, label = luma(*SHOTS[0])[0], Box(400, 224, 464, 256)
+    scene, label = luma(*SHOTS[0])[0], Rect(400, 224, 464, 256)
     frames = np.stack([np.roll(scene, 0 if is_fixed else 30 * number, axis=1) for number in range(6)])
     label.of(frames)[:] = label.of(scene)
     masks = np.zeros((6, 36, 64), np.float32)
@@ -116,11 +116,11 @@ def test_a_name_that_drifts_over_the_scene_is_an_overlay(scene_px):
 
 
 def test_a_tilted_screen_lacks_the_outline_of_an_inset_or_a_split_screen():
-    box = Box(200, 80, 340, 170)
+    box = Rect(200, 80, 340, 170)
     window = with_inset(box, is_round=False)
     assert has_straight_outline(window, [box.grown(8, 8)])
-    assert not has_straight_outline(window, [Box(20, 190, 160, 280)])  # a door's edges are no outline of a screen
-    assert has_straight_outline(with_inset(Box(0, 0, 256, 288), is_round=False), [])
+    assert not has_straight_outline(window, [Rect(20, 190, 160, 280)])  # a door's edges are no outline of a screen
+    assert has_straight_outline(with_inset(Rect(0, 0, 256, 288), is_round=False), [])
     tilt = cv2.getRotationMatrix2D((256, 144), 6, 1.2)
     assert not has_straight_outline(np.stack([cv2.warpAffine(frame, tilt, (512, 288)) for frame in window]), [box])
 
@@ -137,7 +137,7 @@ def test_the_rim_of_a_cup_is_too_large_for_a_letter(radius, is_mark):
 
 @pytest.mark.parametrize(
     ("board", "is_overlay"),
-    [(Box(96, 200, 288, 288), False), (Box(96, 168, 288, 256), True), (Box(8, 200, 200, 288), True)],
+    [(Rect(96, 200, 288, 288), False), (Rect(96, 168, 288, 256), True), (Rect(8, 200, 200, 288), True)],
     ids=["a counter on the bottom edge", "a title with a margin", "a lower third at the side"],
 )
 def test_a_sign_that_stands_in_the_scene_is_no_overlay(board, is_overlay):
@@ -145,7 +145,7 @@ def test_a_sign_that_stands_in_the_scene_is_no_overlay(board, is_overlay):
     board.of(frames)[:] = 90
     write(frames, "FRESH FISH", board.left + 20, board.top + 50)
     masks = np.zeros((6, 36, 64), np.float32)
-    Box(*(edge // 8 for edge in board)).of(masks)[:] = 0.999
+    Rect(*(edge // 8 for edge in board)).of(masks)[:] = 0.999
     (region,) = find_regions(masks, frames, None, FRAME, PPOCRTextArea().boxes)
     assert (region.probability >= 0.6) == is_overlay
 

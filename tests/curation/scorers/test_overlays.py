@@ -20,7 +20,7 @@ from curation.scorers.overlays._regions import Region
 from curation.scorers.overlays._repair import Timeline
 from curation.scorers.overlays._searched import AllFrames
 from curation.scorers.overlays._subject import subject_weights
-from curation.scorers.overlays.bars import Box, exact_edges, inside_bars
+from curation.scorers.overlays.bars import Rect, exact_edges, inside_bars
 from curation.scorers.overlays.crop import Cropper, free_rectangles
 from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
 from curation.scorers.text.fast_text import FastTextArea
@@ -33,7 +33,7 @@ from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 from tests.media.packaged import film, rgb
 from tests.sweeps import with_long
 
-FRAME = Box(0, 0, 512, 288)
+FRAME = Rect(0, 0, 512, 288)
 EVEN = np.ones((288, 512), np.float32)
 
 
@@ -42,7 +42,7 @@ def _search() -> OverlaySearch:
     return OverlaySearch(Network())
 
 
-def best_rectangle(picture: Box, overlays: list[Box], faces: list[Face], subject: np.ndarray) -> Box:
+def best_rectangle(picture: Rect, overlays: list[Rect], faces: list[Face], subject: np.ndarray) -> Rect:
     return Cropper(picture, faces, subject).best_rectangle(overlays)
 
 
@@ -50,7 +50,7 @@ def findings(frames: np.ndarray, source: SourceLayout | None = None) -> Findings
     return _search().search(frames, FRAME, source)
 
 
-def clean(frames: np.ndarray, source: SourceLayout | None = None) -> Box:
+def clean(frames: np.ndarray, source: SourceLayout | None = None) -> Rect:
     return findings(frames, source).rectangle
 
 
@@ -70,9 +70,9 @@ def test_clean_footage_is_not_cropped(shot: tuple[str, int]) -> None:
     assert is_kept(findings(luma(*shot)))
 
 
-@pytest.mark.parametrize("picture", [Box(0, 36, 512, 252), Box(175, 0, 337, 288), Box(40, 30, 472, 258)])
+@pytest.mark.parametrize("picture", [Rect(0, 36, 512, 252), Rect(175, 0, 337, 288), Rect(40, 30, 472, 258)])
 @pytest.mark.parametrize("fill", [0, 16, 255, "blurred"])
-def test_bars_are_found_to_a_pixel(picture: Box, fill: int | str) -> None:
+def test_bars_are_found_to_a_pixel(picture: Rect, fill: int | str) -> None:
     footage = luma(*SHOTS[0])
     frames = np.stack(
         [cv2.GaussianBlur(f, (0, 0), 12) if fill == "blurred" else np.full_like(f, fill) for f in footage]
@@ -81,13 +81,13 @@ def test_bars_are_found_to_a_pixel(picture: Box, fill: int | str) -> None:
     assert inside_bars(frames) == pytest.approx(picture, abs=1)
 
 
-@pytest.mark.parametrize("product", [Box(210, 0, 302, 288), Box(210, 50, 302, 250), Box(176, 70, 336, 288)])
-def test_a_plain_wall_beside_a_product_is_no_bar(product: Box) -> None:
+@pytest.mark.parametrize("product", [Rect(210, 0, 302, 288), Rect(210, 50, 302, 250), Rect(176, 70, 336, 288)])
+def test_a_plain_wall_beside_a_product_is_no_bar(product: Rect) -> None:
     frames = np.full_like(luma(*SHOTS[0]), 190)
     product.of(frames)[:] = product.of(luma(*SHOTS[0])) // 2
     assert inside_bars(frames) == FRAME
     frames[:, :30] = frames[:, -30:] = 0
-    assert inside_bars(frames) == pytest.approx(Box(0, 30, 512, 258), abs=1)
+    assert inside_bars(frames) == pytest.approx(Rect(0, 30, 512, 258), abs=1)
 
 
 def test_faint_text_that_all_shots_share_is_found_away_from_the_corners() -> None:
@@ -96,19 +96,19 @@ def test_faint_text_that_all_shots_share_is_found_away_from_the_corners() -> Non
     others = [luma("bikes.mp4", first)[0] for first in (0, 40, 60, 85, 120, 150, 200)]
     source = source_layout(np.stack([cv2.add(frame, mark) for frame in others]))
     found = findings(np.stack([cv2.add(frame, mark) for frame in luma(*SHOTS[0])]), source)
-    assert any(box.within(Box(295, 120, 350, 130)).area for box in found.overlays)
+    assert any(box.within(Rect(295, 120, 350, 130)).area for box in found.overlays)
 
 
 def test_a_small_face_in_the_background_does_not_prevent_a_crop() -> None:
-    main, small, subtitle = Face(Box(220, 40, 300, 140), 1), Face(Box(80, 215, 115, 260), 1), Box(150, 236, 360, 288)
-    assert best_rectangle(FRAME, [subtitle], [main, small], EVEN) == Box(0, 0, 512, 236)
+    main, small, subtitle = Face(Rect(220, 40, 300, 140), 1), Face(Rect(80, 215, 115, 260), 1), Rect(150, 236, 360, 288)
+    assert best_rectangle(FRAME, [subtitle], [main, small], EVEN) == Rect(0, 0, 512, 236)
     assert best_rectangle(FRAME, [subtitle], [small], EVEN).area < 0.6 * FRAME.area
 
 
 def test_a_dark_scene_has_the_bars_of_its_source_and_no_others() -> None:
     spot = cv2.GaussianBlur(cv2.circle(np.zeros((288, 512)), (256, 144), 60, 1, -1), (0, 0), 12)
     dark = (luma(*SHOTS[0]) * spot).astype(np.uint8)
-    letterbox = Box(0, 36, 512, 252)
+    letterbox = Rect(0, 36, 512, 252)
     assert inside_bars(dark) == FRAME
     assert inside_bars(dark, letterbox) == letterbox
     assert inside_bars(luma(*SHOTS[0]), letterbox) == FRAME
@@ -126,7 +126,7 @@ def test_a_mark_that_changes_corner_is_found_in_both() -> None:
     write(frames[:2], "@channel", 10, 25)
     write(frames[2:], "@channel", 400, 275)
     box = clean(frames)
-    assert not any(box.within(mark).area for mark in (Box(10, 12, 87, 25), Box(400, 262, 477, 275)))
+    assert not any(box.within(mark).area for mark in (Rect(10, 12, 87, 25), Rect(400, 262, 477, 275)))
     assert box.area > 0.65 * FRAME.area
 
 
@@ -136,7 +136,7 @@ def test_other_shots_reveal_a_translucent_emblem_in_a_static_shot() -> None:
     frames = (footage * (1 - emblem) + 255 * emblem).astype(np.uint8)
     source = source_layout(frames)
     assert clean(frames[[11] * 4]) == FRAME
-    assert not clean(frames[[11] * 4], source).within(Box(442, 22, 478, 58)).area
+    assert not clean(frames[[11] * 4], source).within(Rect(442, 22, 478, 58)).area
     assert clean(footage[[11] * 4], source) == FRAME
 
 
@@ -144,7 +144,7 @@ def test_a_faint_stock_mark_over_moving_texture_is_found() -> None:
     mark = cv2.putText(np.zeros((288, 512), np.uint8), "stockfootage", (90, 190), cv2.FONT_HERSHEY_SIMPLEX, 1.7, 14, 3)
     texture = np.random.default_rng(0).integers(60, 180, (20, 288, 512), np.uint8)
     assert clean(texture) == FRAME
-    assert not clean(texture + mark).within(Box(100, 165, 400, 190)).area
+    assert not clean(texture + mark).within(Rect(100, 165, 400, 190)).area
 
 
 def test_a_pattern_that_looks_like_one_large_character_is_no_text(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -169,26 +169,26 @@ def test_text_that_moves_with_the_scene_stays() -> None:
     assert clean(np.stack([np.roll(scene[0], (2 * k, 7 * k), (0, 1)) for k in range(5)])) == FRAME
 
 
-@given(st.lists(st.builds(Box, *[st.integers(0, 5)] * 4), max_size=6))
-def test_every_free_rectangle_lies_in_one_that_is_found(overlays: list[Box]) -> None:
-    every = itertools.starmap(Box, itertools.product(range(6), repeat=4))
+@given(st.lists(st.builds(Rect, *[st.integers(0, 5)] * 4), max_size=6))
+def test_every_free_rectangle_lies_in_one_that_is_found(overlays: list[Rect]) -> None:
+    every = itertools.starmap(Rect, itertools.product(range(6), repeat=4))
     free = [box for box in every if not any(box.within(each).area for each in overlays)]
-    found = list(free_rectangles(Box(0, 0, 5, 5), overlays))
+    found = list(free_rectangles(Rect(0, 0, 5, 5), overlays))
     assert set(found) <= set(free)
     assert all(any(box.within(each) == box for each in found) for box in free if box.area)
 
 
 def test_the_crop_goes_around_a_face_and_is_empty_if_it_cannot() -> None:
-    logo, face = Box(420, 0, 512, 30), Face(Box(200, 10, 280, 110), 0.95)
-    assert best_rectangle(FRAME, [logo], [], EVEN) == Box(0, 30, 512, 288)
-    assert best_rectangle(FRAME, [logo], [face], EVEN) == Box(0, 0, 420, 288)
-    assert not best_rectangle(FRAME, [Box(100, 60, 400, 80)], [face], EVEN).area
+    logo, face = Rect(420, 0, 512, 30), Face(Rect(200, 10, 280, 110), 0.95)
+    assert best_rectangle(FRAME, [logo], [], EVEN) == Rect(0, 30, 512, 288)
+    assert best_rectangle(FRAME, [logo], [face], EVEN) == Rect(0, 0, 420, 288)
+    assert not best_rectangle(FRAME, [Rect(100, 60, 400, 80)], [face], EVEN).area
 
 
 def test_a_possible_face_steers_the_crop_but_does_not_forbid_it() -> None:
-    face = Face(Box(200, 10, 280, 110), 0.5)
-    assert best_rectangle(FRAME, [Box(420, 0, 512, 30)], [face], EVEN) == Box(0, 0, 420, 288)
-    assert best_rectangle(FRAME, [Box(100, 0, 400, 40)], [face], EVEN) == Box(0, 40, 512, 288)
+    face = Face(Rect(200, 10, 280, 110), 0.5)
+    assert best_rectangle(FRAME, [Rect(420, 0, 512, 30)], [face], EVEN) == Rect(0, 0, 420, 288)
+    assert best_rectangle(FRAME, [Rect(100, 0, 400, 40)], [face], EVEN) == Rect(0, 40, 512, 288)
 
 
 def moving_at(left: int, top: int) -> np.ndarray:
@@ -200,14 +200,14 @@ def moving_at(left: int, top: int) -> np.ndarray:
 
 
 def test_the_crop_keeps_what_moves_against_the_scene() -> None:
-    logo = [Box(412, 232, 512, 288)]
+    logo = [Rect(412, 232, 512, 288)]
     at_the_side, at_the_bottom = (subject_weights(moving_at(*at), FRAME, logo) for at in ((414, 100), (200, 232)))
-    assert best_rectangle(FRAME, logo, [], at_the_side) == Box(0, 0, 512, 232)
-    assert best_rectangle(FRAME, logo, [], at_the_bottom) == Box(0, 0, 412, 288)
+    assert best_rectangle(FRAME, logo, [], at_the_side) == Rect(0, 0, 512, 232)
+    assert best_rectangle(FRAME, logo, [], at_the_bottom) == Rect(0, 0, 412, 288)
 
 
 def test_no_rectangle_is_left_if_the_subject_is_behind_the_overlay() -> None:
-    line = [Box(0, 205, 512, 225)]
+    line = [Rect(0, 205, 512, 225)]
     assert best_rectangle(FRAME, line, [], subject_weights(moving_at(200, 60), FRAME, line)).area > 0.7 * FRAME.area
     assert best_rectangle(FRAME, line, [], subject_weights(moving_at(200, 230), FRAME, line)).area < 0.3 * FRAME.area
 
@@ -216,7 +216,7 @@ def test_a_window_that_the_crop_removes_is_no_inset() -> None:
     frames = luma(*SHOTS[1]).copy()
     frames[:, 10:80, 380:504] = luma(*SHOTS[0], size=(124, 70))
     found = findings(frames)
-    assert not found.rectangle.within(Box(384, 14, 500, 76)).area
+    assert not found.rectangle.within(Rect(384, 14, 500, 76)).area
     assert is_kept(found)
 
 
@@ -241,18 +241,18 @@ def test_a_brief_title_over_a_face_does_not_let_the_crop_cut_it(monkeypatch: pyt
     frames = np.stack([cv2.resize(luma("carphone_pristine.mp4", 0)[0, 60:240], (512, 288))] * 8)
     seen, _ = _search().look(frames[:2], None, FRAME, [0])
     seen = replace(seen, kinds=np.zeros((8, seen.kinds.shape[1])))
-    logo = Region(Box(10, 10, 120, 40), {"faint_line": 2}, np.ones(8, bool))
-    title = Region(Box(130, 0, 420, 280), {"faint_line": 2}, np.arange(8) == 0)
+    logo = Region(Rect(10, 10, 120, 40), {"faint_line": 2}, np.ones(8, bool))
+    title = Region(Rect(130, 0, 420, 280), {"faint_line": 2}, np.arange(8) == 0)
     monkeypatch.setattr(
         OverlaySearch, "look", lambda self, frames, shared, box, *_, **__: (seen, [logo, title] * (box == FRAME))
     )
     found = _search().search(frames, FRAME, None, Timeline(np.arange(8), np.arange(9.0), min_s=2))
-    assert (found.frames, found.rectangle) == (range(1, 8), Box(123, 0, 512, 288))
+    assert (found.frames, found.rectangle) == (range(1, 8), Rect(123, 0, 512, 288))
     assert found.faces
 
 
-@pytest.mark.parametrize("picture", [Box(3, 0, 509, 288), Box(0, 0, 510, 288), Box(0, 1, 512, 287)])
-def test_black_edges_of_a_few_pixels_are_found(picture: Box) -> None:
+@pytest.mark.parametrize("picture", [Rect(3, 0, 509, 288), Rect(0, 0, 510, 288), Rect(0, 1, 512, 287)])
+def test_black_edges_of_a_few_pixels_are_found(picture: Rect) -> None:
     footage = luma(*SHOTS[0])
     frames = np.full_like(footage, 3)
     picture.of(frames)[:] = picture.of(footage)
@@ -422,5 +422,5 @@ def test_a_subtitle_between_the_evenly_searched_frames_of_a_long_clip_is_found()
 def test_only_a_sharp_bar_has_an_exact_edge(seam: tuple[int, int], bar_px: int | None) -> None:
     half = [16] * 40 + [*seam] + [seam[-1]] * 158
     lines = np.tile(np.array(half + half[::-1], np.uint8), (2, 3, 1))
-    upright = exact_edges(Box(0, 20, 100, 180), (100, 200), np.full((2, 3, 200), 120, np.uint8), lines.mT)
+    upright = exact_edges(Rect(0, 20, 100, 180), (100, 200), np.full((2, 3, 200), 120, np.uint8), lines.mT)
     assert upright == pytest.approx({"top": bar_px / 400, "bottom": 1 - bar_px / 400} if bar_px else {})

@@ -11,7 +11,7 @@ from curation.dataset.segment import Segment
 from curation.scorers.overlays._changing_text import ChangingText, _changes
 from curation.scorers.overlays._phone import floating_button, home_bar
 from curation.scorers.overlays._repair import Overlay, Timeline
-from curation.scorers.overlays.bars import Box, inside_bars
+from curation.scorers.overlays.bars import Rect, inside_bars
 from curation.scorers.overlays.scorer import Bars, Overlays
 from curation.scorers.text.fast_text import FastTextArea
 from curation.source import SourceSettings, SourceStage
@@ -22,9 +22,9 @@ from tests.curation.scorers.test_quality import SHOTS, luma, warped
 from tests.media.packaged import film
 
 pytestmark = pytest.mark.quick
-INSIDE = Box(0, 150, 288, 380)
+INSIDE = Rect(0, 150, 288, 380)
 TIMELINE = Timeline(np.arange(0, 50, 12), np.arange(51) / 25)
-WORD = Box(195, 215, 320, 242)
+WORD = Rect(195, 215, 320, 242)
 
 
 def framed(pictures, moves=False):
@@ -46,16 +46,16 @@ def test_a_decorated_frame_is_a_pair_of_bars(moves):
 
 def test_where_nothing_moves_only_the_source_tells_a_frame_from_a_shelf():
     still = framed(pan()[:1] * 4)
-    assert inside_bars(still) == Box(0, 0, 288, 512)
+    assert inside_bars(still) == Rect(0, 0, 288, 512)
     assert inside_bars(still, of_source=INSIDE) == INSIDE
 
 
 def test_a_shot_that_fills_the_screen_does_not_get_the_frame_of_its_source():
-    assert inside_bars(luma(*SHOTS[1]), of_source=Box(0, 60, 512, 228)) == FRAME
+    assert inside_bars(luma(*SHOTS[1]), of_source=Rect(0, 60, 512, 228)) == FRAME
 
 
 def test_a_small_picture_has_a_blurred_frame_on_all_sides():
-    footage, picture = luma(*SHOTS[0]), Box(120, 65, 392, 223)
+    footage, picture = luma(*SHOTS[0]), Rect(120, 65, 392, 223)
     frames = np.stack([cv2.GaussianBlur(frame, (0, 0), 12) // 3 for frame in footage])
     picture.of(frames)[:] = [cv2.resize(frame, (picture.width, picture.height)) for frame in footage]
     assert inside_bars(frames) == pytest.approx(picture, abs=1)
@@ -109,7 +109,7 @@ def test_a_change_without_strokes_is_not_read():
 
 def with_disc(frames, centre, blur_px=0.5):
     """A translucent bright disc on a dark plate."""
-    plate = Box(*centre, *centre).grown(22, 22)
+    plate = Rect(*centre, *centre).grown(22, 22)
     disc = cv2.GaussianBlur(cv2.circle(np.zeros(frames.shape[1:], np.float32), centre, 11, 1, -1), (0, 0), blur_px)
     levels = frames.astype(np.float32)
     plate.of(levels)[:] *= 0.5
@@ -119,7 +119,7 @@ def with_disc(frames, centre, blur_px=0.5):
 @pytest.mark.parametrize("centre", [(488, 140), (24, 60), (300, 264)])
 def test_a_floating_button_is_found_at_any_border(centre):
     found = floating_button(with_disc(np.stack(pan()), centre))
-    assert found == pytest.approx(Box(*centre, *centre).grown(23, 23), abs=4)
+    assert found == pytest.approx(Rect(*centre, *centre).grown(23, 23), abs=4)
 
 
 def test_a_blurred_light_and_a_ball_in_the_middle_are_no_buttons():
@@ -133,7 +133,7 @@ def test_a_blurred_light_and_a_ball_in_the_middle_are_no_buttons():
 def test_a_centred_line_at_the_bottom_of_one_frame_is_the_home_bar(left, right, is_found):
     frames = luma(*SHOTS[0]) // 2
     frames[1, 279:283, left:right] = 255
-    assert home_bar(frames) == (Box(left, 274, right, 288) if is_found else None)
+    assert home_bar(frames) == (Rect(left, 274, right, 288) if is_found else None)
 
 
 @pytest.mark.parametrize(("after_s", "frames"), [(0, (range(25, 50),)), (0.6, (range(40, 50),)), (1.5, ())])

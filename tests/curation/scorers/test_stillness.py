@@ -6,11 +6,11 @@ import pytest
 
 from curation.scorers.flaws.stillness import snow_fraction, still_fraction
 from curation.scorers.frames import _overlay_boxes
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 
 pytestmark = pytest.mark.quick
-TICKER = Box(0, 250, 512, 288)
+TICKER = Rect(0, 250, 512, 288)
 
 
 def with_ticker(frames):
@@ -48,15 +48,15 @@ def test_what_moves_in_an_overlay_does_not_count(shot):
     still = with_ticker(panned_and_zoomed(frames[[0] * 5]))
     assert (still_fraction(still), still_fraction(still, [TICKER])) == (0, 1)
     assert still_fraction(with_ticker(frames), [TICKER]) == 0
-    assert still_fraction(frames, [Box(0, 0, 512, 288)]) == 0
+    assert still_fraction(frames, [Rect(0, 0, 512, 288)]) == 0
 
 
 def test_an_overlay_that_is_trimmed_off_hides_nothing():
     sides = {"left": 0.25, "top": 0.5, "right": 1, "bottom": 1}
     row = {"overlay_boxes": [sides | {"start_s": 0, "end_s": 1}]}
-    assert _overlay_boxes(row, (288, 512), Box(0, 44, 512, 244)) == [Box(128, 100, 512, 200)]
+    assert _overlay_boxes(row, (288, 512), Rect(0, 44, 512, 244)) == [Rect(128, 100, 512, 200)]
     row |= {"clean_start_frame": 25, "clean_end_frame": 100, "clean_start_s": 1.0, "clean_end_s": 4.0}
-    assert _overlay_boxes(row, (288, 512), Box(0, 44, 512, 244)) == []
+    assert _overlay_boxes(row, (288, 512), Rect(0, 44, 512, 244)) == []
 
 
 def test_a_slow_change_is_no_slideshow_but_a_new_part_of_a_slide_is():

@@ -12,7 +12,7 @@ from pathlib import Path
 import numpy as np
 
 from curation.scorers.overlays.agencies import TEMPLATE_SIZE, lasting_detail, reduced
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from curation.video.clip_frames import sample_luma
 from tests.networks.videos import LISTS, find_files
 
@@ -27,7 +27,7 @@ def main(folder: str, out: str) -> None:
         scale = max((end - start) / size)
         whole = reduced(detail, scale, (start[1] + end[1] - scale * size[1]) / 2, TEMPLATE_SIZE)
         margins = np.rint((size - (end - start) / scale) / 2).astype(int)
-        box = boxes[video["mark"]] = Box(*margins, *(size - margins))
+        box = boxes[video["mark"]] = Rect(*margins, *(size - margins))
         examples.setdefault(video["mark"], []).append(np.zeros_like(whole))
         box.of(examples[video["mark"]][-1])[:] = box.of(whole)
     templates = np.array([np.mean(some, axis=0) for some in examples.values()], np.float16)

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from curation.scorers.overlays._network import CELL_PX, KINDS
 from curation.scorers.overlays._planes import Planes, most_different, shared_edges
-from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.bars import Luma, Rect
 from tests.networks.overlays.footage import FrameLabels, Shot
 from tests.networks.overlays.scenes import Scene, Scenes, paste
 from tests.networks.overlays.sprites import Sprite, Sprites, scaled, turned
@@ -294,7 +294,7 @@ def _degraded(frame: Luma, softness: float, quality: int) -> Luma:
     return np.asarray(cv2.imdecode(jpeg, cv2.IMREAD_GRAYSCALE), np.uint8)
 
 
-def _mask(labels: FrameLabels, frame: Box) -> NDArray[np.float32]:
+def _mask(labels: FrameLabels, frame: Rect) -> NDArray[np.float32]:
     """(H / CELL_PX, W / CELL_PX)"""
     inside, near = np.zeros((2, frame.height, frame.width), np.uint8)
     for box in (*labels.overlays, *labels.unknown):

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from curation.scorers.faces import SURE_FACE, YuNet
 from curation.scorers.overlays._face_network import HEIGHTS_PX, USUAL_PX
 from curation.scorers.overlays._network import CELL_PX
-from curation.scorers.overlays.bars import Box, Luma, evenly
+from curation.scorers.overlays.bars import Luma, Rect, evenly
 from tests.networks.overlays.footage import FPS, Shot, decoded
 from tests.networks.videos import Video
 
@@ -99,7 +99,7 @@ class Mosaics:
     def _detailed_place(self, frame: Luma, reach: int) -> NDArray[np.float64]:
         """Most of a frame is too plain to be taken for a face."""
         points = [[self._random.randrange(side) for side in frame.shape[::-1]] for _ in range(_PLACES)]
-        around = (Box(*point, *point).grown(reach, reach).of(frame) for point in points)
+        around = (Rect(*point, *point).grown(reach, reach).of(frame) for point in points)
         return np.array(points[np.argmax([cv2.meanStdDev(each)[1].item() for each in around])], float)
 
     def _relit(self, tile: Luma) -> Luma:

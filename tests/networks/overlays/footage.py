@@ -27,7 +27,7 @@ import cv2
 import numpy as np
 
 from curation.scorers.overlays._planes import most_different
-from curation.scorers.overlays.bars import Box, Luma, evenly, inside_bars
+from curation.scorers.overlays.bars import Luma, Rect, evenly, inside_bars
 from curation.scorers.text.fast_text import FastTextArea
 from curation.video.frames import FilmFrames
 from curation.video.luma import SourceLuma
@@ -44,8 +44,8 @@ _OTHER_FRAMES = 7
 class FrameLabels:
     """Boxes in pixels of the image inside the bars."""
 
-    overlays: list[Box]
-    unknown: list[Box]
+    overlays: list[Rect]
+    unknown: list[Rect]
 
 
 @dataclass(frozen=True)
@@ -77,7 +77,7 @@ class Labeller:
             is_clean = shot.keys() == {"span_s"}
             yield Shot(picture.of(shown).copy(), picture.of(others).copy(), labels, shot.get("kind"), is_clean)
 
-    def _labels(self, frame: Luma, picture: Box, shot: dict[str, Any]) -> FrameLabels:
+    def _labels(self, frame: Luma, picture: Rect, shot: dict[str, Any]) -> FrameLabels:
         scale = np.tile(frame.shape[::-1], 2) / 100
         marks, regions, unknown = (
             [_box(scale * box) for box in shot.get(name, ())] for name in ("marks", "text", "unknown")
@@ -119,5 +119,5 @@ def decoded(path: Path, until_s: float) -> Luma:
     return np.stack([luma.detail[number] for number in numbers.tolist() if number in luma.detail])
 
 
-def _box(edges: Any) -> Box:
-    return Box(*(round(float(edge)) for edge in edges))
+def _box(edges: Any) -> Rect:
+    return Rect(*(round(float(edge)) for edge in edges))

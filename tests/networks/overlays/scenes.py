@@ -9,7 +9,7 @@ import numpy as np
 
 from curation.scorers.overlays._network import KINDS
 from curation.scorers.overlays._planes import SIZES, size_for
-from curation.scorers.overlays.bars import Box, Luma
+from curation.scorers.overlays.bars import Luma, Rect
 from tests.networks.overlays.footage import FrameLabels, Shot
 from tests.networks.overlays.sprites import Sprite, Sprites, turned
 
@@ -28,17 +28,17 @@ class Scene:
     kinds: dict[str, float] = field(default_factory=lambda: dict.fromkeys(KINDS, 0.0))
 
     @property
-    def box(self) -> Box:
+    def box(self) -> Rect:
         """The whole frame."""
-        return Box(0, 0, self.frames.shape[2], self.frames.shape[1])
+        return Rect(0, 0, self.frames.shape[2], self.frames.shape[1])
 
 
-def paste(frame: Luma, sprite: Sprite, left: int, top: int, opacity: float = 1) -> tuple[Box, float]:
+def paste(frame: Luma, sprite: Sprite, left: int, top: int, opacity: float = 1) -> tuple[Rect, float]:
     """Blends a sprite in. Returns its box, and by how many levels it changed the pixels that it covers."""
     height, width = frame.shape
-    box = Box(left, top, left + sprite.shape[1], top + sprite.shape[0]).within(Box(0, 0, width, height))
+    box = Rect(left, top, left + sprite.shape[1], top + sprite.shape[0]).within(Rect(0, 0, width, height))
     if not box.area:
-        return Box(0, 0, 0, 0), 0.0
+        return Rect(0, 0, 0, 0), 0.0
     luma, alpha = box.moved(-left, -top).of(sprite.transpose(2, 0, 1))
     change = opacity * (luma - alpha * box.of(frame))
     box.of(frame)[:] = (box.of(frame) + change + 0.5).clip(0, 255)
@@ -257,7 +257,7 @@ def _doubt_stillness(scene: Scene, frames: Luma) -> None:
 
 
 def _warped(labels: FrameLabels, warp: np.ndarray) -> FrameLabels:
-    def moved(box: Box) -> Box:
-        return Box(*(np.reshape(box, (2, 2)) @ warp[:, :2].T + warp[:, 2]).round().astype(int).ravel().tolist())
+    def moved(box: Rect) -> Rect:
+        return Rect(*(np.reshape(box, (2, 2)) @ warp[:, :2].T + warp[:, 2]).round().astype(int).ravel().tolist())
 
     return FrameLabels(*([moved(box) for box in boxes] for boxes in (labels.overlays, labels.unknown)))

@@ -8,7 +8,7 @@ from curation.clips.delivery import plan_delivery
 from curation.scorers.frames import ClipFrames
 from curation.scorers.overlays._repair import Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import weights_of
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.crop import Cropper
 from curation.scorers.overlays.marks import repair_columns
 from curation.video.luma import Timing
@@ -16,9 +16,9 @@ from tests.synthetic import make_dataset
 
 pytestmark = pytest.mark.quick
 SIDES = ("left", "top", "right", "bottom")
-FRAME = Box(0, 0, 512, 288)
+FRAME = Rect(0, 0, 512, 288)
 # Two logos, a score bar and a column of results leave 49 % of the image.
-BROADCAST = [Box(0, 0, 512, 36), Box(0, 236, 512, 288), Box(0, 0, 76, 288), Box(436, 0, 512, 288)]
+BROADCAST = [Rect(0, 0, 512, 36), Rect(0, 236, 512, 288), Rect(0, 0, 76, 288), Rect(436, 0, 512, 288)]
 
 
 def cropped(height, subject, box=(0.15, 0.125, 0.85, 0.825)):
@@ -61,7 +61,7 @@ def test_the_search_takes_a_large_crop_only_with_the_whole_subject(size_px, colu
     cropper = Cropper(FRAME, [], weights_of(motion, FRAME), size_px)
     overlays = [Overlay(box, 0.7, (range(50),)) for box in BROADCAST]
     repair = best_repair(FRAME, overlays, Timeline(np.arange(0, 50, 12), np.arange(51) / 25), cropper)
-    assert repair.rectangle == (Box(76, 36, 436, 236) if is_cropped else FRAME)
+    assert repair.rectangle == (Rect(76, 36, 436, 236) if is_cropped else FRAME)
 
 
 @pytest.mark.parametrize(("subject", "is_cropped"), [(1.0, True), (None, False)])

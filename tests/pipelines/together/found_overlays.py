@@ -7,7 +7,7 @@ import clipmill
 from curation.clips.clean_range import CleanRange, range_columns
 from curation.clips.clip import Stretch
 from curation.clips.delivery import plan_delivery
-from curation.scorers.overlays.bars import Box
+from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.recurring import Template
 from pipelines.catalog.transaction import transaction
 from pipelines.choices.review import marks
@@ -36,7 +36,7 @@ def store_overlays(dataset):
 
 def marks_shown_in(dataset, clip_ids):
     """Stands in for the search for recurring marks: these clips show one in the upper right corner."""
-    template = Template(np.zeros((10, 10)), Box(90, 0, 100, 10), (100, 100))
+    template = Template(np.zeros((10, 10)), Rect(90, 0, 100, 10), (100, 100))
     searched = numbers_of(clip.clip_id for clip in clipmill.open(dataset.storage.uri))
     write_cache(dataset, MarkCache(searched, searched, [template], [numbers_of(clip_ids)]))
     return marks.find_marks(dataset)
