@@ -170,7 +170,7 @@ class Sizing:
         for shape, frames in amounts.items():
             by_size[shape.size] += frames
         shared = _few_sizes(by_size, area, step, known, self.most)
-        none = f"{NO_SHARED_SIZE} of the {len(shared)} shared sizes; --exact-size crops any shape"
+        none = f"{NO_SHARED_SIZE} of the shared sizes; --exact-size crops any shape"
         values = _values([shape.size for shape in amounts], shared)
         return {shape: shared[row.argmax()] if row.any() else none for shape, row in zip(amounts, values, strict=True)}
 
