@@ -8,6 +8,7 @@ import gc
 import importlib
 import os
 import queue
+import shutil
 import signal
 import subprocess
 import sys
@@ -18,8 +19,10 @@ from contextlib import contextmanager, suppress
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Any
+from uuid import uuid4
 
 from curation.dataset.telemetry import VARIABLE as LOG
+from curation.environment import SCRATCH
 
 _LAST_LINES, _LAST_BYTES = 5, 1000
 _ENVIRONMENT = {
@@ -49,7 +52,8 @@ class _Process:
         self.search_path = list(map(str, sys.path))
         start = f"import sys; sys.path[:] = {self.search_path!r}; from workers.child import main; main()"
         self.stderr = tempfile.TemporaryFile()  # noqa: SIM115  # `Child.end` closes it
-        environment = _ENVIRONMENT | dict(os.environ)
+        self._scratch = os.path.join(tempfile.gettempdir(), f"clipmill-{uuid4().hex}")
+        environment = _ENVIRONMENT | dict(os.environ) | {SCRATCH: self._scratch}
         with theirs:
             self.popen = subprocess.Popen(
                 [sys.executable, "-c", start, str(theirs.fileno()), *modules],
@@ -64,7 +68,9 @@ class _Process:
         """Return its exit code."""
         self.popen.kill()
         self.connection.close()
-        return self.popen.wait()
+        code = self.popen.wait()
+        shutil.rmtree(self._scratch, ignore_errors=True)
+        return code
 
 
 _started_ahead: list[_Process] = []
@@ -171,6 +177,7 @@ def _listen(parent: "Connection[Any, Any]", told: "queue.SimpleQueue[Any]") -> N
         while True:
             told.put(parent.recv())
     finally:
+        shutil.rmtree(os.environ[SCRATCH], ignore_errors=True)
         os._exit(0)
 
 

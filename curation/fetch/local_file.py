@@ -2,7 +2,6 @@
 
 import os
 import re
-import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -11,6 +10,7 @@ from typing import Any
 
 from fsspec.implementations.local import LocalFileSystem
 
+from curation.environment import scratch_folder
 from curation.errors import CannotDecode
 from curation.fetch import segmented
 from curation.fetch import web_page as _web_page
@@ -55,7 +55,7 @@ def fetched(
         if isinstance(fs, LocalFileSystem) and is_unicode(path):
             yield Fetched(path, in_place=True)
             return
-    with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
+    with scratch_folder() as folder:
         if member is None:
             yield _copied(uri, folder, pace or Pace(), OptOuts(uri, skips=SKIP in place), content)
         elif member.kind == "frames":

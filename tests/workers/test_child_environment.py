@@ -3,11 +3,15 @@
 import os
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
+import fsspec
 import psutil
 import pytest
 
+from curation.fetch.archives import Archives
+from curation.fetch.local_file import fetched
 from workers.child import CannotStart, Child, started_ahead
 
 
@@ -56,6 +60,33 @@ def test_a_process_with_another_search_path_is_not_taken_and_ends_with_its_block
         assert not _was_preloaded()
         assert started.is_running()
     assert not started.is_running()
+
+
+class HoldsADownload:
+    def __call__(self, uri):
+        fsspec.filesystem("memory").pipe(uri, b"video")
+        with fetched(uri, {}, Archives()) as source:
+            yield source.path
+            threading.Event().wait()
+
+
+@pytest.mark.parametrize("loses_its_parent", [False, True])
+def test_a_child_that_is_ended_leaves_no_download_behind(loses_its_parent):
+    child = Child(HoldsADownload, ())
+    try:
+        assert child.connection.recv() is None
+        child.send("memory://a.mp4")
+        download = Path(child.connection.recv())
+        assert download.read_bytes() == b"video"
+        if loses_its_parent:
+            process = psutil.Process(child.pid)
+            child.connection.close()
+            process.wait(60)
+        else:
+            child.end()
+        assert not download.parents[1].exists()
+    finally:
+        child.end()
 
 
 def test_a_refused_job_prints_its_error_and_nothing_after_it(tmp_path):
