@@ -34,6 +34,7 @@ import fsspec
 import numpy as np
 import psutil
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tests.benchmarks.harness import new_parser, of_command, peak_gib, print_table, timed
@@ -133,8 +134,10 @@ class Inputs:
         return root, json.loads(noted.read_text())
 
     def _prepared(self, root):
-        clips = pq.read_table(root / "clips", columns=["clip_id", "source_uri"])
-        first, last = clips["source_uri"][0].as_py(), clips["source_uri"][-1].as_py()
+        clips = pq.read_table(root / "clips", columns=["clip_id", "source_uri", "duplicate_of"])
+        has_copy = pc.field("duplicate_of").is_valid() | pc.field("clip_id").isin(clips["duplicate_of"].drop_null())
+        uris, copied = clips["source_uri"].to_pylist(), set(clips.filter(has_copy)["source_uri"].to_pylist())
+        first, last = uris[0], next((uri for uri in reversed(uris) if uri not in copied), uris[-1])
         for name, rule in {"own": {"matches": [f"{self.videos(PIECES)}/*"]}, "most": {"not_in": [first]}}.items():
             (self.work / "rules.yaml").write_text(json.dumps({"rules": {"source_uri": rule}}))
             of_command("decide", root, "--rules", self.work / "rules.yaml", "--name", name)
