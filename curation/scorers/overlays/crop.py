@@ -37,6 +37,7 @@ class Cropper:
         subject: what each of its pixels is worth; see `subject_weights`.
         size_px: its width and height in the video. Without it, no crop beyond the usual limit leaves enough.
         framing: see `framing_weights`. A crop must keep most of it.
+        subject_in_large_crop: the fraction of the subject that a large crop must keep.
     """
 
     def __init__(
@@ -46,8 +47,10 @@ class Cropper:
         subject: NDArray[np.float32],
         size_px: Sequence[float] = (0, 0),
         framing: NDArray[np.float32] | None = None,
+        subject_in_large_crop: float = _MOST_OF_SUBJECT,
     ) -> None:
         self._picture, self._size_px = picture, size_px
+        self._subject_in_large_crop = subject_in_large_crop
         self._worth: NDArray[np.float64] = cv2.integral(subject)
         self._framing: NDArray[np.float64] | None = None if framing is None else cv2.integral(framing)
         core = np.maximum(subject - np.quantile(subject[::4, ::4], 1 - _SUBJECT_AREA), np.float32(1e-6))
@@ -81,7 +84,7 @@ class Cropper:
     def _is_harmless(self, box: Rect) -> bool:
         if max(self._cut_faces(box), default=0) >= CERTAIN_FACE:
             return False
-        if box.area < (1 - _LARGE_CROP) * self._picture.area and self.subject_in(box) < _MOST_OF_SUBJECT:
+        if box.area < (1 - _LARGE_CROP) * self._picture.area and self.subject_in(box) < self._subject_in_large_crop:
             return False
         if self._framing is not None and self._fraction(self._framing, box) < _KEPT_OF_FRAMING:
             return False

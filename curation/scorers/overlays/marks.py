@@ -87,10 +87,11 @@ def repair_columns(row: Row, subjects: Sequence[Subject], may_grow: bool) -> dic
     faces = faces_of_scene([Face(in_image(face[:4]), face[4]) for face in _faces(row, subjects)], lasting)
     motion = np.mean([each.motion for each in subjects], axis=0) if subjects else np.zeros((1, 1))
     weights = weights_of(cv2.resize(motion, covered.shape) * ~covered, _IMAGE)
-    # This runs whenever the dataset is read, and a clip of a release without the column must keep its crop and verdict.
+    # This runs whenever the dataset is read, so a stricter limit would change a crop that a person has reviewed.
+    # For the same reason, a clip that was stored without its subject keeps the limits that need none.
     has_subject = row.get(CROP_SUBJECT) is not None
     size_px = (size[0] * row["width"], size[1] * row["height"]) if has_subject else (0, 0)
-    cropper = Cropper(_IMAGE, faces, weights, size_px)
+    cropper = Cropper(_IMAGE, faces, weights, size_px, subject_in_large_crop=0)
     repair = best_repair(_IMAGE, overlays, timeline, cropper, optional_from=LIKELY if has_subject else POSSIBLE)
 
     # A bar may end inside the next pixel.

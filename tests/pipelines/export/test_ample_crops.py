@@ -10,7 +10,7 @@ from curation.scorers.overlays._repair import Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import weights_of
 from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.crop import Cropper
-from curation.scorers.overlays.marks import repair_columns
+from curation.scorers.overlays.marks import Subject, repair_columns
 from curation.video.luma import Timing
 from tests.synthetic import make_dataset
 
@@ -70,6 +70,17 @@ def test_marks_give_a_large_crop_only_to_a_clip_that_was_stored_with_its_subject
     row = cropped(1080, subject, (0, 0, 1, 1)) | {"face_left": None}
     row["overlay_boxes"] = [box | {"start_s": 0, "end_s": 2, "probability": 0.9} for box in boxes]
     assert plan_delivery(row | repair_columns(row, [], may_grow=False), 0.4).is_cropped == is_cropped
+
+
+def test_a_reviewed_crop_stays_although_the_search_would_spare_more_of_the_subject():
+    motion = np.zeros((16, 16))
+    motion[6:14, 6:10] = 1
+    boxes = [dict(zip(SIDES, (left, 0.66, left + 0.3, 1), strict=True)) for left in (0, 0.7)]
+    row = cropped(720, 1.0, (0, 0, 1, 1)) | {"face_left": None}
+    row["overlay_boxes"] = [box | {"start_s": 0, "end_s": 2, "probability": 1.0} for box in boxes]
+    columns = repair_columns(row, [Subject([], motion.tolist())], may_grow=False)
+    assert columns["crop_area"] == pytest.approx(0.66, abs=0.01)
+    assert columns["crop_subject"] < 0.8
 
 
 @pytest.mark.parametrize(("name", "width"), [("large", 358), ("small", 512), ("without its subject", 512)])
