@@ -31,6 +31,8 @@ CHARTS = [
             "Clipmill, exact clips": "`clipmill curate --preset none`",
             "Clipmill, exact clips, preset clean": "`clipmill curate`, which",
             "video2dataset, exact clips": "video2dataset 1.3.0: cuts, exact",
+            "Clipmill, keyframe clips, only flow": "Clipmill, with only that",
+            "video2dataset, keyframe clips": "video2dataset 1.3.0: cuts, keyframe",
         },
     ),
     Chart(
