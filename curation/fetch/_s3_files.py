@@ -30,6 +30,11 @@ class S3Files(S3FileSystem):  # type: ignore[misc]
             plain.for_clipmill = cls(**plain.storage_options)
         return cast(S3Files, plain.for_clipmill)
 
+    @classmethod
+    def clear_instance_cache(cls) -> None:
+        """Make the next one read the credentials and the endpoint again."""
+        S3FileSystem.clear_instance_cache()
+
     async def _ls(self, path: str, detail: bool = False, **options: Any) -> Any:
         if options or not detail or not path.endswith("/"):
             return await super()._ls(path, detail, **options)
