@@ -128,4 +128,5 @@ def test_training_resumes_and_scoring_computes_what_was_trained(
     trained.load_state_dict(torch.load(work / "faces.pt")[1])
     image = planes[None, :37, :65, :1].copy()  # odd sides, as in its pyramid
     cells = _face_network.forward(trained, centred(torch.from_numpy(image))).detach().numpy()
-    assert _face_network.FaceNetwork(face_weights)._compiled(37, 65)([image])[0] == pytest.approx(cells, abs=0.02)
+    found_cells = _face_network.FaceNetwork(face_weights)._compiled([image.transpose(0, 3, 1, 2)])[0]
+    assert found_cells == pytest.approx(cells, abs=0.02)
