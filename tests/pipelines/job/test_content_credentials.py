@@ -121,7 +121,7 @@ def test_a_remote_manifest_is_not_fetched(plain, read, tmp_path):
 
 def test_a_files_opt_out_counts_like_its_servers(plain, tmp_path):
     def columns(uri, place):
-        with SourceFiles().opened(uri, None, {}, place, Pace()) as (source, _):
+        with SourceFiles().opened(uri, {}, {}, place, Pace()) as (source, _):
             return source.columns
 
     video = signed(plain, created("digitalCapture"), permission(REFUSAL))

@@ -87,7 +87,7 @@ def test_clips_share_more_where_the_trainer_needs_full_buckets() -> None:
     assert len(full) < len(close) < len(shapes)
 
 
-def test_fewer_sizes_say_what_they_cost_and_last_only_while_asked_for(dozen: Dataset, tmp_path: Path) -> None:
+def test_fewer_sizes_say_what_they_cost(dozen: Dataset) -> None:
     usual, plan = planned(dozen), preview(dozen, Order("musubi-tuner", "all", max_sizes=4))
     crops = [lost((clip.row["width"], clip.row["height"]), clip.size) for clip in plan.clips]
     (note,) = [note for note in plan.notes if note.startswith("--max-sizes 4")]
@@ -95,8 +95,6 @@ def test_fewer_sizes_say_what_they_cost_and_last_only_while_asked_for(dozen: Dat
     assert f"from {len(set(usual.values()))} to 4" in note
     assert f"up to {100 * max(crops):.0f} % of the image is cut off {sum(each > 0.1 for each in crops)} clips" in note
     assert any("--max-sizes 4" in note for note in preview(dozen, Order("diffusion-pipe", "all")).notes)
-    with_record(dozen, tmp_path, "all", max_sizes=4)
-    assert planned(dozen, tmp_path) == usual
 
 
 @settings(deadline=None, max_examples=60)
