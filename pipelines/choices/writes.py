@@ -37,7 +37,7 @@ from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.unfinished import WRITES
 from pipelines.catalog.transaction import transaction
 from pipelines.catalog.verdicts.copies import copies_of
-from pipelines.catalog.verdicts.decide import TABLE
+from pipelines.catalog.verdicts.records import TABLE
 from pipelines.choices import by_clip
 from pipelines.choices.by_clip import Fields
 from pipelines.choices.footage import rule

@@ -22,7 +22,9 @@ from pipelines.catalog.rows.journal import CAPTION, TAGS, TRANSCRIPT, Change, Ed
 from pipelines.catalog.scores.by_part import as_set
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import delivered_s
-from pipelines.catalog.verdicts.reasons import Bound, choices, crop_limit, reasons, why
+from pipelines.catalog.verdicts.bounds import Bound, choices, crop_limit
+from pipelines.catalog.verdicts.holders import why
+from pipelines.catalog.verdicts.reasons import reasons
 from pipelines.catalog.words.display import delivered_time
 from pipelines.catalog.words.formatting import clip_count, clock, score
 from pipelines.catalog.words.reasons import reasons_words

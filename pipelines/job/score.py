@@ -16,7 +16,7 @@ from curation.weights.implementations import PROFILES
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
 from pipelines.catalog.queries.cache import Catalog, open_catalog
-from pipelines.catalog.verdicts.decide import checksum
+from pipelines.catalog.verdicts.outcome import checksum
 from pipelines.errors import Refused
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_clips, unscored_or_stale

@@ -20,7 +20,8 @@ from pipelines.catalog.decisions.files import with_choices
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.transaction import open_for_reading
-from pipelines.catalog.verdicts.decide import TABLE, decided, resolve
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.records import TABLE, decided
 from pipelines.job._stored_clips import mismatched_transcripts, score_clips, unscored_clips
 from pipelines.job.curate import Curation, deferred
 from pipelines.job.job_rules import SavedChanges, find_gaps, without_gaps

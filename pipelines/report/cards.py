@@ -11,8 +11,8 @@ from pipelines.catalog.scores.score_columns import high_column, low_column
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.statistics.filters import Count, Filter
 from pipelines.catalog.statistics.funnel import FORMATS
+from pipelines.catalog.verdicts.bounds import Bound, judged_score
 from pipelines.catalog.verdicts.examples import Beside, nearest
-from pipelines.catalog.verdicts.reasons import Bound, judged_score
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.reasons import filter_words
 from pipelines.report import figures

@@ -37,10 +37,12 @@ from pipelines.catalog.statistics.funnel import PER_SOURCE, per_source, statisti
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.tables.unfinished import REMOVAL
 from pipelines.catalog.transaction import open_for_reading
-from pipelines.catalog.verdicts.decide import Judged, can_mask, judge, repaired
+from pipelines.catalog.verdicts.bounds import Bound, crop_limit, has_masks, judged_score
+from pipelines.catalog.verdicts.decide import can_mask
 from pipelines.catalog.verdicts.estimates import sample_of
 from pipelines.catalog.verdicts.examples import some_of, with_reasons
-from pipelines.catalog.verdicts.reasons import Bound, crop_limit, has_masks, judged_score
+from pipelines.catalog.verdicts.outcome import Judged, judge
+from pipelines.catalog.verdicts.records import repaired
 from pipelines.catalog.words import display
 from pipelines.report import figures
 from pipelines.report.cards import EXAMPLES, at_edges, cards_of, compared_column

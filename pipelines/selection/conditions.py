@@ -22,7 +22,8 @@ from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.scores.snapshot import Snapshot
-from pipelines.catalog.verdicts.reasons import judged_score, passing_and_breaking
+from pipelines.catalog.verdicts.bounds import judged_score
+from pipelines.catalog.verdicts.reasons import passing_and_breaking
 
 # ----------------------------------------------------------------------------------------------------------------------
 # The texts of a part's clips as people see them: with the edits of captions and transcripts.

@@ -21,8 +21,11 @@ from pipelines.catalog.scores.snapshot import Snapshot, at_places
 from pipelines.catalog.scores.videos import clips_of_sources
 from pipelines.catalog.statistics.filters import ALL_OF, ANY_OF, FIRST, ONLY, filters_of
 from pipelines.catalog.statistics.funnel import corrected_clips
-from pipelines.catalog.verdicts.decide import Outcome, judge, repaired
-from pipelines.catalog.verdicts.reasons import OCCASIONAL, Bound, Reason, clips_with, has_masks, masked_clips
+from pipelines.catalog.verdicts.bounds import Bound, has_masks, masked_clips
+from pipelines.catalog.verdicts.holders import Reason, clips_with
+from pipelines.catalog.verdicts.outcome import Outcome, judge
+from pipelines.catalog.verdicts.reasons import OCCASIONAL
+from pipelines.catalog.verdicts.records import repaired
 from pipelines.search.find import Found, Question
 from pipelines.selection.conditions import CAPTION_COLUMNS, Text, column_of, compared_score, satisfying, texts_in
 

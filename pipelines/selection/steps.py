@@ -25,8 +25,9 @@ from pipelines.catalog.scores.by_part import clips_where, select_clips
 from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.scores.snapshot import Snapshot
-from pipelines.catalog.verdicts.decide import judge, resolve
-from pipelines.catalog.verdicts.reasons import crop_limit
+from pipelines.catalog.verdicts.bounds import crop_limit
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.outcome import judge
 from pipelines.catalog.verdicts.split import SPLITS, VALIDATION, held_out
 from pipelines.choices.writes import write_set
 from pipelines.search.find import finder_of

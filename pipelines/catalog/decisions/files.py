@@ -1,6 +1,6 @@
 """Decisions of a dataset: thresholds applied to its scores and written beside them. No frame is decoded.
 
-    decisions/NAME.parquet   clip_id, keep, reasons (`verdicts.decide.TABLE`), by clip_id; in its metadata
+    decisions/NAME.parquet   clip_id, keep, reasons (`verdicts.records.TABLE`), by clip_id; in its metadata
                              the rules, what they resolved to, and counts; with a validation split, the column `split`
     decisions/NAME.yaml      these again, for people
     decisions/parts/         the rows of a large dataset, which NAME.parquet then lists (`_decision_parts`)
@@ -49,9 +49,12 @@ from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.spill import local_file
 from pipelines.catalog.tables.sql import connect, read_parquet
 from pipelines.catalog.transaction import transaction
-from pipelines.catalog.verdicts import decide as decisions
-from pipelines.catalog.verdicts.decide import decided_part, judge_part
-from pipelines.catalog.verdicts.reasons import Bound, Reason, columns_read, judged_score, occurring, read_for, reasons
+from pipelines.catalog.verdicts import decide, outcome, records
+from pipelines.catalog.verdicts.bounds import Bound, judged_score, read_for
+from pipelines.catalog.verdicts.holders import Reason, columns_read, occurring
+from pipelines.catalog.verdicts.outcome import judge_part
+from pipelines.catalog.verdicts.reasons import reasons
+from pipelines.catalog.verdicts.records import decided_part
 from pipelines.catalog.verdicts.split import COLUMN, SPLITS, held_out, sides
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -311,7 +314,7 @@ def outdated(scores: Snapshot, bounds: Sequence[Bound], decision: dict[str, Any]
     """Whether a decision's recorded bounds say something else of the clips of now than it recorded."""
     if decision["clips"]["candidates"] != scores.clips:
         return True
-    return decision.get("digest") not in (None, decisions.digest(scores, bounds))  # None: of an older clipmill
+    return decision.get("digest") not in (None, outcome.digest(scores, bounds))  # None: of an older clipmill
 
 
 def with_choices(dataset: Dataset, rules: Rules, name: str, seen: Rules | None = None) -> Rules:
@@ -340,7 +343,7 @@ def write_decision(
     # Those of a page's controls have never been read, and must be readable later.
     rules = parse_rules(rules.as_data(), scores=scores.filterable)
     with transaction(dataset):
-        return save(dataset, scores, decisions.resolve(scores, with_choices(dataset, rules, name, seen)), name)
+        return save(dataset, scores, decide.resolve(scores, with_choices(dataset, rules, name, seen)), name)
 
 
 def save(dataset: Dataset, scores: Snapshot, bounds: Sequence[Bound], name: str) -> dict[str, Any]:
@@ -349,7 +352,7 @@ def save(dataset: Dataset, scores: Snapshot, bounds: Sequence[Bound], name: str)
         schema, rows = decided_rows(scores, bounds)
     else:
         schema, rows = MANIFEST, iter(pa.Table.from_pylist(write_parts(scores, bounds), MANIFEST).to_batches())
-    record = {"name": name} | decisions.summary(scores, bounds)
+    record = {"name": name} | records.summary(scores, bounds)
     store(dataset, record, schema, rows)
     return record
 
@@ -357,8 +360,8 @@ def save(dataset: Dataset, scores: Snapshot, bounds: Sequence[Bound], name: str)
 def decided_rows(scores: Snapshot, bounds: Sequence[Bound]) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
     """The schema and the rows of a decision's file."""
     if (fraction := fraction_of(bounds)) is None:
-        return decisions.TABLE, decisions.decided(scores, bounds)
-    return decisions.TABLE.append(COLUMN), with_split(decisions.decided(scores, bounds, extra=VIDEO_COLUMNS), fraction)
+        return records.TABLE, records.decided(scores, bounds)
+    return records.TABLE.append(COLUMN), with_split(records.decided(scores, bounds, extra=VIDEO_COLUMNS), fraction)
 
 
 def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Iterable[pa.RecordBatch]) -> None:

@@ -23,7 +23,7 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import names, read_decision, saved_name
 from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.scores.snapshot import Snapshot
-from pipelines.catalog.verdicts.reasons import judged_score, read_for
+from pipelines.catalog.verdicts.bounds import judged_score, read_for
 
 PARTLY_APPLIED = "these rules apply only to the clips that have their score"
 _PERCENTAGES = {"drop_lowest", "drop_highest"}

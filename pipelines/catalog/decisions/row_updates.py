@@ -31,8 +31,10 @@ from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.tasks import over_parts
-from pipelines.catalog.verdicts.decide import checksum
-from pipelines.catalog.verdicts.reasons import Bound, Reason, columns_read, reasons
+from pipelines.catalog.verdicts.bounds import Bound
+from pipelines.catalog.verdicts.holders import Reason, columns_read
+from pipelines.catalog.verdicts.outcome import checksum
+from pipelines.catalog.verdicts.reasons import reasons
 
 
 def saved_rows(dataset: Dataset, name: str, clip_ids: pa.Array) -> pa.Table:

@@ -12,7 +12,8 @@ from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import recorded_yield_s
 from pipelines.catalog.statistics.filters import recorded_filters
-from pipelines.catalog.verdicts.decide import resolve, summary
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.records import summary
 from pipelines.catalog.words.formatting import clip_count, clock, count, repair_words
 
 

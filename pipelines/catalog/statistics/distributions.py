@@ -16,8 +16,8 @@ from pipelines.catalog.scores.part_scores import PartScores, digest_of, reusable
 from pipelines.catalog.scores.ranks import CountedRanks
 from pipelines.catalog.scores.score_columns import high_column, low_column, over_blocks
 from pipelines.catalog.scores.snapshot import Snapshot
-from pipelines.catalog.verdicts.decide import judge
-from pipelines.catalog.verdicts.reasons import Bound, judged_score, read_for
+from pipelines.catalog.verdicts.bounds import Bound, judged_score, read_for
+from pipelines.catalog.verdicts.outcome import judge
 
 QUANTILES = (0.0, 0.01, 0.05, 0.1, 0.125, 0.25, 0.5, 0.75, 0.875, 0.9, 0.95, 0.99, 1.0)
 TOP = 0.995  # the quantile at which a histogram's axis ends

@@ -13,8 +13,9 @@ import numpy as np
 from curation.dataset.schema import BY_HAND, Score
 from curation.rules.columns import WITHOUT_COLUMN
 from curation.rules.sampling_rules import BALANCE, COPIES, SPLIT
-from pipelines.catalog.verdicts.decide import Outcome
-from pipelines.catalog.verdicts.reasons import DROPPED_BY_HAND, Reason
+from pipelines.catalog.verdicts.holders import Reason
+from pipelines.catalog.verdicts.outcome import Outcome
+from pipelines.catalog.verdicts.reasons import DROPPED_BY_HAND
 from pipelines.catalog.words.reasons import filter_name, reason_words
 
 ANY_OF, ALL_OF = "|", "&"

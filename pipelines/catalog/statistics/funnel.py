@@ -29,8 +29,9 @@ from pipelines.catalog.scores.videos import PER_VIDEO, clips_of_sources, counted
 from pipelines.catalog.statistics.caption_words import caption_flaws, caption_origins, caption_statistics
 from pipelines.catalog.statistics.distributions import correlations, described_scores, score_summaries
 from pipelines.catalog.tables.sql import COSTS, LOSSES, fetch
-from pipelines.catalog.verdicts.decide import Outcome, judge, trims_of
-from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND, Bound, crop_limit
+from pipelines.catalog.verdicts.bounds import Bound, crop_limit
+from pipelines.catalog.verdicts.outcome import Outcome, judge, trims_of
+from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND
 
 FORMATS = {"duration_s": "duration", "short_side": "resolution", "rate_fps": "frame rate"}
 """The plain columns that always get a histogram, with their titles."""

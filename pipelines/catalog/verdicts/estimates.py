@@ -11,17 +11,11 @@ from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores, Results, reusable
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.survey import sample_rows
-from pipelines.catalog.verdicts.decide import Outcome, outcome_of, population, trims_in
-from pipelines.catalog.verdicts.reasons import (
-    LAST_FILTERS,
-    Bound,
-    Reason,
-    columns_read,
-    first_reasons,
-    held,
-    keeps_of,
-    masks,
-)
+from pipelines.catalog.verdicts.bounds import Bound
+from pipelines.catalog.verdicts.decide import population
+from pipelines.catalog.verdicts.holders import Reason, columns_read, held, keeps_of, masks
+from pipelines.catalog.verdicts.outcome import Outcome, outcome_of, trims_in
+from pipelines.catalog.verdicts.reasons import LAST_FILTERS, first_reasons
 
 # ----------------------------------------------------------------------------------------------------------------------
 # What bounds would do to millions of clips, from a uniform sample. It follows a slider until the exact counts come.

@@ -14,8 +14,8 @@ from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores, score_of
 from pipelines.catalog.scores.score_columns import scattered
 from pipelines.catalog.scores.snapshot import Snapshot
-from pipelines.catalog.verdicts.decide import Outcome
-from pipelines.catalog.verdicts.reasons import Reason, columns_read, holders_of_any
+from pipelines.catalog.verdicts.holders import Reason, columns_read, holders_of_any
+from pipelines.catalog.verdicts.outcome import Outcome
 
 _LEAST_CLIPS = 200_000  # that are looked at; a smaller dataset is looked at whole
 _POOL = 2000  # the first clips of a part that examples are drawn from: they lie in few row groups

@@ -20,21 +20,10 @@ from pipelines.catalog.scores.part_scores import PartScores, digest_of
 from pipelines.catalog.scores.score_columns import high_column, low_column
 from pipelines.catalog.scores.snapshot import Snapshot, at_places
 from pipelines.catalog.scores.videos import video_numbers
-from pipelines.catalog.verdicts.decide import Marked, judge
-from pipelines.catalog.verdicts.reasons import (
-    Bound,
-    Reason,
-    choices,
-    clips_with,
-    columns_read,
-    judged_score,
-    keeps_of,
-    masks,
-    occurring,
-    pruned_clips,
-    read_for,
-    remembered,
-)
+from pipelines.catalog.verdicts.bounds import Bound, choices, judged_score, read_for, remembered
+from pipelines.catalog.verdicts.holders import Reason, clips_with, columns_read, keeps_of, masks, occurring
+from pipelines.catalog.verdicts.outcome import Marked, judge
+from pipelines.catalog.verdicts.reasons import pruned_clips
 from pipelines.catalog.words.reasons import reason_words
 
 # ----------------------------------------------------------------------------------------------------------------------

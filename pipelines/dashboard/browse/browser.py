@@ -32,8 +32,10 @@ from pipelines.catalog.scores.trims import delivered_s
 from pipelines.catalog.scores.videos import clips_of_sources, videos_without_clips
 from pipelines.catalog.statistics.filters import dropping_filters
 from pipelines.catalog.tables.media import KeyFrame
-from pipelines.catalog.verdicts.decide import outcome
-from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND, Bound, choices, crop_limit, has_masks, overridden, reasons
+from pipelines.catalog.verdicts.bounds import Bound, choices, crop_limit, has_masks
+from pipelines.catalog.verdicts.holders import overridden
+from pipelines.catalog.verdicts.outcome import outcome
+from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND, reasons
 from pipelines.catalog.words import display, formatting
 from pipelines.catalog.words.reasons import filter_words, reasons_words
 from pipelines.catalog.words.timeline import Totals, short_shots, timeline

@@ -20,18 +20,10 @@ from pipelines.catalog.scores.videos import clips_of_sources
 from pipelines.catalog.statistics import distributions
 from pipelines.catalog.statistics.caption_words import caption_columns
 from pipelines.catalog.statistics.filters import filter_color
-from pipelines.catalog.verdicts.decide import judge
-from pipelines.catalog.verdicts.reasons import (
-    KEPT_BY_HAND,
-    Bound,
-    Reason,
-    copy_contest,
-    crop_limit,
-    judged_score,
-    masked_clips,
-    masked_score,
-    reasons,
-)
+from pipelines.catalog.verdicts.bounds import Bound, crop_limit, judged_score, masked_clips, masked_score
+from pipelines.catalog.verdicts.holders import Reason
+from pipelines.catalog.verdicts.outcome import judge
+from pipelines.catalog.verdicts.reasons import KEPT_BY_HAND, copy_contest, reasons
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import has_thumbnail, shown_as_delivered, stored_media
 from pipelines.catalog.words.reasons import reason_words, reasons_words

@@ -14,7 +14,7 @@ from curation.rules.rules import Rule
 from curation.scorers.concepts.classifier import LIKELY, least_sure
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import DatasetError
-from pipelines.catalog.verdicts.reasons import crop_limit
+from pipelines.catalog.verdicts.bounds import crop_limit
 from pipelines.catalog.words import display
 from pipelines.dashboard.browse.browser import Browser
 from pipelines.dashboard.common.datasets import OpenDataset

@@ -17,7 +17,7 @@ from curation.video.frames import jpeg
 from pipelines.catalog.dataset import DatasetError
 from pipelines.catalog.rows.corrected_values import sides_of
 from pipelines.catalog.tables.media import clip_media, frame_times
-from pipelines.catalog.verdicts.reasons import crop_limit, has_masks
+from pipelines.catalog.verdicts.bounds import crop_limit, has_masks
 from pipelines.catalog.words import display
 from pipelines.catalog.words.display import part_of
 from pipelines.choices import corrections

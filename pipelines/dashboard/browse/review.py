@@ -23,7 +23,7 @@ from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.scores.snapshot import at_places
 from pipelines.catalog.scores.videos import video_numbers
-from pipelines.catalog.verdicts.reasons import crop_limit, has_masks
+from pipelines.catalog.verdicts.bounds import crop_limit, has_masks
 from pipelines.catalog.words import display
 from pipelines.catalog.words.formatting import clip_count
 from pipelines.catalog.words.reasons import reasons_words

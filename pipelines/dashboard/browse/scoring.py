@@ -22,7 +22,7 @@ from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.statistics.caption_words import uncaptioned_clips
 from pipelines.catalog.statistics.funnel import corrected_clips
 from pipelines.catalog.statistics.mixed_versions import unifying_command
-from pipelines.catalog.verdicts.decide import judge
+from pipelines.catalog.verdicts.outcome import judge
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.browse.browser import Browser
 from pipelines.job.lowered_minimum import NAME as LOWERED

@@ -29,11 +29,11 @@ from pipelines.catalog.statistics import distributions
 from pipelines.catalog.statistics import funnel as statistics
 from pipelines.catalog.tables.tasks import Show, showing
 from pipelines.catalog.transaction import finish_interrupted_removal, open_for_reading
-from pipelines.catalog.verdicts import decide as decisions
-from pipelines.catalog.verdicts import estimates, examples, reasons
-from pipelines.catalog.verdicts.decide import Outcome
+from pipelines.catalog.verdicts import decide, estimates, examples, holders, outcome, reasons, records
+from pipelines.catalog.verdicts.bounds import Bound
 from pipelines.catalog.verdicts.estimates import percent_beyond
-from pipelines.catalog.verdicts.reasons import LAST_FILTERS, Bound
+from pipelines.catalog.verdicts.outcome import Outcome
+from pipelines.catalog.verdicts.reasons import LAST_FILTERS
 from pipelines.choices.writes import save_set
 from pipelines.report.cards import sides_of
 from pipelines.report.page import sources_of
@@ -159,8 +159,8 @@ class OpenDataset:
         """What these rules would do, or a recorded decision does. Raises RulesError."""
         scores = self.refresh_if_unreadable()
         bounds = self.bounds(rules, recorded)
-        judged = decisions.judge(scores, bounds)
-        counted = estimates.Estimate(judged.outcome, decisions.trims_of(scores, bounds), judged.failing)
+        judged = outcome.judge(scores, bounds)
+        counted = estimates.Estimate(judged.outcome, outcome.trims_of(scores, bounds), judged.failing)
         return self._what_if(bounds, counted, is_outdated=recorded is not None and outdated(scores, bounds, recorded))
 
     def estimate(self, rules: Rules, exact: WhatIf) -> WhatIf | None:
@@ -191,7 +191,7 @@ class OpenDataset:
 
         Raises RulesError; where clips are chosen by hand also DatasetError, see `_check_files`.
         """
-        found = bounds_of(self.snapshot, recorded) if recorded else decisions.resolve(self.snapshot, rules)
+        found = bounds_of(self.snapshot, recorded) if recorded else decide.resolve(self.snapshot, rules)
         if any(bound.rule.score == BY_HAND.name for bound in found):
             self._check_files()  # which say where the chosen clips are
         return found
@@ -232,12 +232,12 @@ class OpenDataset:
 
     def reasons_of(self, bounds: Sequence[Bound], rows: Sequence[dict[str, Any]]) -> list[list[str]]:
         """Why each of these rows (of `rows`) would be dropped; an empty list for one that is kept."""
-        return reasons.why(self.snapshot, reasons.reasons(self.snapshot, bounds), [row["place"] for row in rows])
+        return holders.why(self.snapshot, reasons.reasons(self.snapshot, bounds), [row["place"] for row in rows])
 
     def some(self, bounds: Sequence[Bound], which: str, most: int) -> list[dict[str, Any]]:
         """Up to `most` rows, scattered over the dataset: `all`, `kept`, or those with the reason of that name."""
         scores = self.snapshot
-        judged = decisions.judge(scores, bounds)
+        judged = outcome.judge(scores, bounds)
         if which in ("all", "kept"):
             clips = judged.kept if which == "kept" else ClipSet.everything(scores.clips)
             return self.rows(examples.some_of(scores, clips, most))
@@ -260,10 +260,10 @@ class OpenDataset:
         return found
 
     def write_decided(self, bounds: Sequence[Bound], extra: Sequence[str], writer: Any) -> None:
-        """Give the decision's rows (`pipelines.catalog.verdicts.decide.decided`) to a writer, and close it."""
+        """Give the decision's rows (`pipelines.catalog.verdicts.records.decided`) to a writer, and close it."""
         inputs = read_job_inputs(self.dataset.storage)
         try:
-            for batch in decisions.decided(self.snapshot, bounds, extra=extra):
+            for batch in records.decided(self.snapshot, bounds, extra=extra):
                 writer.write_batch(with_relative_sources(public_rows(batch), inputs))
         finally:
             writer.close()

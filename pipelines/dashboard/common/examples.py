@@ -7,9 +7,9 @@ from functools import partial
 
 from pipelines.catalog.scores.videos import videos_without_clips
 from pipelines.catalog.statistics.filters import dropping_filters
-from pipelines.catalog.verdicts.decide import judge
+from pipelines.catalog.verdicts.bounds import Bound, choices, judged_score
 from pipelines.catalog.verdicts.examples import with_reasons
-from pipelines.catalog.verdicts.reasons import Bound, choices, judged_score
+from pipelines.catalog.verdicts.outcome import judge
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import shown_with_outline
 from pipelines.dashboard.browse.browser import Browser

@@ -36,7 +36,7 @@ from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.media import KeyFrame, clip_media, clip_thumbnail
-from pipelines.catalog.verdicts.decide import TABLE
+from pipelines.catalog.verdicts.records import TABLE
 from pipelines.catalog.words.display import Part, delivered_thumbnail, for_player, part_of
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.dashboard.common.datasets import OpenDataset

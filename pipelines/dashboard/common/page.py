@@ -15,7 +15,7 @@ from curation.dataset.schema import BY_HAND
 from curation.storage.store_cache import as_listed
 from pipelines.catalog.scores.part_cache import exploring
 from pipelines.catalog.tables.tasks import showing
-from pipelines.catalog.verdicts.reasons import Bound, choices, crop_limit, has_masks, judged_score
+from pipelines.catalog.verdicts.bounds import Bound, choices, crop_limit, has_masks, judged_score
 from pipelines.catalog.words import display, formatting
 from pipelines.catalog.words.reasons import reasons_words
 from pipelines.dashboard.common.datasets import OpenDataset

@@ -16,8 +16,9 @@ from pipelines.catalog.scores.trims import delivered_s
 from pipelines.catalog.verdicts import balance as _balance
 from pipelines.catalog.verdicts import split as _split
 from pipelines.catalog.verdicts.balance import balance_groups
-from pipelines.catalog.verdicts.decide import judge
-from pipelines.catalog.verdicts.reasons import clips_with, crop_limit
+from pipelines.catalog.verdicts.bounds import crop_limit
+from pipelines.catalog.verdicts.holders import clips_with
+from pipelines.catalog.verdicts.outcome import judge
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import Abandoned, dressed, html, offer, part, query

@@ -13,7 +13,7 @@ from pipelines.catalog.decisions.diff import UNSAVED, diff
 from pipelines.catalog.decisions.files import read_decision, write_unsaved
 from pipelines.catalog.scores.clip_ids import places_of_ids
 from pipelines.catalog.statistics.filters import reason_color
-from pipelines.catalog.verdicts.reasons import crop_limit, has_masks
+from pipelines.catalog.verdicts.bounds import crop_limit, has_masks
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import shown_with_outline
 from pipelines.catalog.words.reasons import menu_words, reasons_words

@@ -19,9 +19,9 @@ from curation.rules.rules import Rule, Rules, parse_rule, write_share
 from curation.rules.sampling_rules import COPIES
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.statistics.filters import Filter, dropping_filters
+from pipelines.catalog.verdicts.bounds import Bound
 from pipelines.catalog.verdicts.copies import was_compared
 from pipelines.catalog.verdicts.decide import as_compared, can_mask
-from pipelines.catalog.verdicts.reasons import Bound
 from pipelines.catalog.words import formatting
 from pipelines.catalog.words.reasons import filter_words
 from pipelines.dashboard.common.datasets import WhatIf

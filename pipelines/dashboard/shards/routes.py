@@ -26,7 +26,7 @@ from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name, names, read_decision
 from pipelines.catalog.verdicts import split
-from pipelines.catalog.verdicts.decide import judge
+from pipelines.catalog.verdicts.outcome import judge
 from pipelines.catalog.words.formatting import clip_count, size
 from pipelines.dashboard.common.archive import all_files, tar_of
 from pipelines.dashboard.common.datasets import OpenDataset

@@ -15,8 +15,8 @@ from pipelines.catalog.decisions.audit import Audit, audit_lines
 from pipelines.catalog.queries.preset_preview import Tier, tiers
 from pipelines.catalog.rows.parts import is_large
 from pipelines.catalog.statistics.filters import Count, Filter, filters_of, overlaps
-from pipelines.catalog.verdicts.decide import judge
-from pipelines.catalog.verdicts.reasons import Bound
+from pipelines.catalog.verdicts.bounds import Bound
+from pipelines.catalog.verdicts.outcome import judge
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.examples import cards_clips_html

@@ -22,7 +22,7 @@ from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.preset_preview import commands_for_preset
 from pipelines.catalog.statistics.filters import drops
 from pipelines.catalog.statistics.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
-from pipelines.catalog.verdicts.decide import judge
+from pipelines.catalog.verdicts.outcome import judge
 from pipelines.catalog.words.formatting import clip_count, clock, count
 from pipelines.catalog.words.reasons import no_clip_words
 from pipelines.spec import Spec

@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 from curation.dataset import schema
 from curation.rules.rules import RulesError, parse_rules
 from pipelines.catalog.scores.snapshot import Snapshot
-from pipelines.catalog.verdicts.decide import TABLE, decided, resolve, summary
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.records import TABLE, decided, summary
 from tests.any_data import ANY
 from tests.examples import examples
 from tests.pipelines.catalog.stored_scores import stored_scores

@@ -17,8 +17,10 @@ from curation.rules.rules import RulesError, parse_rules, read_share, write_shar
 from pipelines.catalog.decisions.given_rules import fitted
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.statistics.funnel import funnel
-from pipelines.catalog.verdicts import reasons
-from pipelines.catalog.verdicts.decide import TABLE, decided, outcome, resolve, summary
+from pipelines.catalog.verdicts import holders, reasons
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.outcome import outcome
+from pipelines.catalog.verdicts.records import TABLE, decided, summary
 from tests.examples import examples
 from tests.pipelines.catalog.stored_scores import stored_scores
 
@@ -194,7 +196,7 @@ def test_a_choice_by_hand_stands_above_rules_and_gates_and_is_counted_apart() ->
     rules = {"motion.coarse": {"min": 0.3}, "by_hand": by_hand}
     bounds = resolve(scores, parse_rules(rules))
     assert why(scores, rules) == [[], [], ["dropped by hand"], [], ["motion.coarse below"]]
-    assert reasons.why(scores, reasons.reasons(scores, bounds), range(5)) == why(scores, rules)
+    assert holders.why(scores, reasons.reasons(scores, bounds), range(5)) == why(scores, rules)
     counted = summary(scores, bounds)["rules"]
     assert counted["by_hand"]["clips"] == {"scored": 5, "unscored": 0, "dropped_alone": 1, "kept": 2, "missing": 1}
     assert counted["by_hand"]["resolved"] == by_hand

@@ -9,7 +9,8 @@ from curation.dataset import schema
 from curation.rules.rules import parse_rules
 from pipelines.catalog.scores.score_columns import ROWS, over_blocks, scattered
 from pipelines.catalog.scores.snapshot import Snapshot
-from pipelines.catalog.verdicts.decide import outcome, resolve
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.outcome import outcome
 from tests.pipelines.catalog.stored_scores import stored_scores
 
 pytestmark = pytest.mark.quick
@@ -59,7 +60,7 @@ def test_more_reasons_than_a_table_has_bits_give_the_same_counts(
 ) -> None:
     bounds = resolve(many, parse_rules({"motion.coarse": {"min": 0.2, "max": 1.0}, "camera": {"in": ["static"]}}))
     dense = outcome(many, bounds)
-    monkeypatch.setattr("pipelines.catalog.verdicts.decide._DENSE_BITS", 0)
+    monkeypatch.setattr("pipelines.catalog.verdicts.outcome._DENSE_BITS", 0)
     grouped = outcome(stored_scores(clips), bounds)  # `many` has kept its answer
     for name in ("masks", "clips", "us"):
         np.testing.assert_array_equal(getattr(dense, name), getattr(grouped, name))

@@ -19,7 +19,9 @@ from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.statistics.caption_words import caption_origins, captions
 from pipelines.catalog.statistics.funnel import PER_SOURCE, per_source, statistics
 from pipelines.catalog.tables.sql import connect
-from pipelines.catalog.verdicts.decide import decided, outcome, resolve
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.outcome import outcome
+from pipelines.catalog.verdicts.records import decided
 from tests.examples import examples
 from tests.pipelines.catalog.stored_scores import open_scores, stored_scores
 from tests.synthetic import make_dataset

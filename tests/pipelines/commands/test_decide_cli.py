@@ -22,7 +22,7 @@ from pipelines.catalog.decisions import files as decide_module
 from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.scores.score_columns import gather
 from pipelines.catalog.scores.snapshot import Snapshot
-from pipelines.catalog.verdicts import decide as decisions
+from pipelines.catalog.verdicts import records
 from pipelines.commands.main import main
 from tests.pipelines.decisions import decide
 from tests.pipelines.full_disk import full_disk
@@ -145,7 +145,7 @@ def test_a_failure_leaves_the_decision_of_an_object_store(monkeypatch: pytest.Mo
         raise MemoryError
         yield
 
-    monkeypatch.setattr(decisions, "decided", broken)
+    monkeypatch.setattr(records, "decided", broken)
     with pytest.raises(MemoryError):
         decide("memory://decided", {"motion.coarse": {"min": 1e9}}, "kept")
     assert memory.cat("/decided/decisions/kept.parquet") == before

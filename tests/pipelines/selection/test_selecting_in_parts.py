@@ -25,7 +25,8 @@ from pipelines.catalog.scores import part_cache
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.tasks import showing
-from pipelines.catalog.verdicts.decide import judge, resolve
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.outcome import judge
 from tests.pipelines.catalog.awkward import awkward_dataset
 from tests.pipelines.catalog.stored_scores import stored_scores
 from tests.pipelines.many_files import in_files, table_sizes
