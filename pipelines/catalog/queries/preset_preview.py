@@ -13,6 +13,7 @@ from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import recorded_yield_s
 from pipelines.catalog.statistics.filters import recorded_filters
 from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.outcome import outcome
 from pipelines.catalog.verdicts.records import summary
 from pipelines.catalog.words.formatting import clip_count, clock, count, repair_words
 
@@ -71,17 +72,19 @@ def clean_preview(dataset: Dataset, decision: str) -> list[str]:
     rules, _ = fitted("clean", scores)
     if not rules.rules:
         return []
-    found = summary(scores, resolve(scores, rules))
+    bounds = resolve(scores, rules)
+    found, result = summary(scores, bounds), outcome(scores, bounds)
     dropped = scores.ungated - found["clips"]["kept"]
     drops = {name: rule["clips"]["dropped_alone"] for name, rule in found["rules"].items()}
-    drops["unscored"] = max(rule["clips"]["unscored"] for rule in found["rules"].values())
+    drops["unscored"], _ = result.total(result.has([each for each in result.reasons if each.unscored and each.drops]))
+    has_unscored = any(bound.unscored for bound in bounds)
     reasons = ", ".join(f"{name} {count(n)}" for name, n in sorted(drops.items(), key=lambda each: -each[1]) if n)
     repairs = repair_words(found)
     return [
         "This job has no filters. The preset clean would",
         f"  drop    {count(dropped)} of {clip_count(scores.ungated)}" + f" ({reasons})" * bool(reasons),
         *[f"  repair  {repairs}"] * bool(repairs),
-        *[f"Score the unscored clips first: clipmill score {shlex.quote(str(dataset))}"] * bool(drops["unscored"]),
+        *[f"Score the unscored clips first: clipmill score {shlex.quote(str(dataset))}"] * has_unscored,
         f"Apply it: {commands_for_preset(dataset, decision, 'clean')}",
     ]
 

@@ -104,6 +104,7 @@ def test_a_job_without_rules_is_told_what_clean_would_do(root: Path) -> None:
     _, drop, repair, unscored, _ = clean_preview(Dataset(root), "default")
     assert unscored.endswith(f"clipmill score {root}")
     assert f"{4 - len(open_clips(root).filter('clean'))} of 4 clips (crop_loss 1" in drop
+    assert "unscored" not in drop  # the preset lets such clips pass
     assert "1 clip cropped, 1 clip with repeated frames removed" in repair
 
 
