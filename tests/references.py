@@ -25,6 +25,7 @@ from curation.scoring.column import all_fields
 from curation.scoring.plan import columns_of
 from curation.scoring.scorer import SOURCE
 from curation.weights.implementations import IMPLEMENTATIONS, PROFILES
+from curation.weights.retired import RETIRED
 from pipelines.spec import Spec
 from pipelines.spec.spec_template import sentences
 from tests import results_plot
@@ -127,8 +128,10 @@ def spec_keys() -> str:
                 default = "required" if field.is_required() else f"`{as_yaml(defaults[name])}`"
                 if field.is_required() and "By default" in doc:  # a validator of its section fills it in
                     default = ""
-                choices = [each for each in choices_of(field.annotation) if f"{each}" not in doc]
-                listed = ", ".join(f"`{each}`" for each in choices_of(field.annotation))
+                retired = {each.name for each in RETIRED if key.startswith(each.key)}
+                offered = [each for each in choices_of(field.annotation) if each not in retired]
+                choices = [each for each in offered if f"{each}" not in doc]
+                listed = ", ".join(f"`{each}`" for each in offered)
                 yield [f"`{key}`", default, sentence(doc) + (f" One of {listed}." if choices and doc else "")]
                 continue
             key += ".NAME" * (get_origin(field.annotation) is dict)
