@@ -85,6 +85,7 @@ Preconditioning = EDMPreconditioning | EpsPreconditioning
 
 Kind = Literal["scale", "function"]
 """Of a learned c_in."""
+_HIDDEN_WIDTH = 16
 
 
 class LearnedInputScale(nn.Module):
@@ -97,16 +98,16 @@ class LearnedInputScale(nn.Module):
     positive. c_skip and c_out stay as they are, so the target of the network is unchanged.
     """
 
-    def __init__(self, kind: Kind = "scale", width: int = 16) -> None:
+    def __init__(self, kind: Kind = "scale") -> None:
         super().__init__()
         if kind not in ("scale", "function"):
             raise ValueError(f"learned c_in of kind {kind!r}: 'scale' or 'function'")
-        self.kind, self.width = kind, width
+        self.kind = kind
         if kind == "scale":
             self.log_scale = nn.Parameter(torch.zeros(()))
         else:
-            self.hidden = nn.Linear(1, width)
-            self.out = nn.Linear(width, 1)
+            self.hidden = nn.Linear(1, _HIDDEN_WIDTH)
+            self.out = nn.Linear(_HIDDEN_WIDTH, 1)
             nn.init.zeros_(self.out.weight)
             nn.init.zeros_(self.out.bias)
 
@@ -116,20 +117,6 @@ class LearnedInputScale(nn.Module):
             return self.log_scale.to(sigma).exp().expand(sigma.shape)
         c_noise = (sigma.log() / 4).to(self.out.weight)[..., None]
         return self.out(nn.functional.silu(self.hidden(c_noise))).tanh().exp()[..., 0].to(sigma)
-
-
-def fold_input_scale(conv_in: nn.Conv2d, scale: LearnedInputScale, noisy_channels: int) -> None:
-    """Multiply a learned constant c_in factor into the first convolution, so that software without the option (the
-    diffusers pipeline) computes the same. Only the noisy channels are scaled; concatenated conditioning is not.
-
-    Raises:
-        ValueError: the factor depends on sigma, so no weight can hold it.
-    """
-    if scale.kind != "scale":
-        raise ValueError("a learned c_in that is a function of sigma cannot be folded into the weights")
-    with torch.no_grad():
-        conv_in.weight[:, :noisy_channels] *= scale.log_scale.exp().to(conv_in.weight)
-        scale.log_scale.zero_()
 
 
 class Denoiser(nn.Module):

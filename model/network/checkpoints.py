@@ -67,17 +67,15 @@ def load_unet(
     return _build(config, state, str(directory))
 
 
-def save_unet(unet: VideoUNet, directory: str | os.PathLike[str], *, dtype: torch.dtype | None = None) -> Path:
+def save_unet(unet: VideoUNet, directory: str | os.PathLike[str]) -> Path:
     """Write `directory/unet/config.json` and its weights, as diffusers' `from_pretrained` reads them.
 
-    Args:
-        dtype: convert on the way out; default: as they are.
     Returns:
         the `unet` directory.
     """
     folder = Path(directory) / "unet"
     folder.mkdir(parents=True, exist_ok=True)
-    write_weights(unet.state_dict(), folder / WEIGHTS_FILE, dtype=dtype)
+    write_weights(unet.state_dict(), folder / WEIGHTS_FILE)
     config = folder / (CONFIG_FILE + ".part")
     config.write_text(json.dumps(unet.config.to_diffusers(), indent=2) + "\n")
     config.replace(folder / CONFIG_FILE)
@@ -87,15 +85,14 @@ def save_unet(unet: VideoUNet, directory: str | os.PathLike[str], *, dtype: torc
 def load_sgm(
     path: str | os.PathLike[str],
     *,
-    config: UNetConfig | None = None,
     device: str | torch.device = "cpu",
     dtype: torch.dtype = torch.float32,
     allow_pickle: bool = False,
 ) -> VideoUNet:
     """Load the network of a generative-models checkpoint (keys below `model.diffusion_model.`; the rest is not read).
 
-    Args:
-        config: default: inferred from the weights' shapes, with heads of 64 channels and the epsilon of sgm.
+    Its sizes are inferred from the weights' shapes, with heads of 64 channels and the epsilon of sgm.
+
     Raises:
         CheckpointError: see `load_unet`.
     """
@@ -103,7 +100,7 @@ def load_sgm(
     found = read_weights(path, device=device, dtype=dtype, allow_pickle=allow_pickle, prefix=SGM_PREFIX)
     if not found:
         raise CheckpointError(f"{path}: no key starts with {SGM_PREFIX!r}; expected a generative-models checkpoint")
-    return unet_from_sgm(found, path, config)
+    return unet_from_sgm(found, path)
 
 
 def unet_from_sgm(found: Mapping[str, Tensor], source: Path, config: UNetConfig | None = None) -> VideoUNet:

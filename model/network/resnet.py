@@ -48,9 +48,9 @@ class TimeMixer(nn.Module):
     network (Video LDM equation 2 and section 3.1.1; SVD trains jointly on images this way).
     """
 
-    def __init__(self, mix_factor: float = 0.5) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self.mix_factor = nn.Parameter(torch.tensor([mix_factor]))
+        self.mix_factor = nn.Parameter(torch.tensor([0.5]))
 
     def temporal_weight(self, image_only: Tensor | bool | None) -> Tensor:
         """`1 - a`: shape `(1, 1)`, or `(B, T)` when `image_only` (bool, `(B, T)`) is given."""

@@ -214,11 +214,9 @@ class CoarseMotion:
         self,
         *,
         flow_short_side_px: int = FLOW_SHORT_SIDE_PX,
-        field_short_side_px: int = FIELD_SHORT_SIDE_PX,
         flow: Callable[[NDArray[np.uint8], NDArray[np.uint8]], NDArray[np.float32]] = farneback,
     ) -> None:
         self.flow_short_side_px = flow_short_side_px
-        self.field_short_side_px = field_short_side_px
         self._flow = flow
 
     def score(self, frames: NDArray[np.uint8], times_s: NDArray[np.floating]) -> MotionScore:
@@ -245,7 +243,7 @@ class CoarseMotion:
         grey = grey_frames(frames, self.flow_short_side_px)
         fields, confidence = [], []
         for before, after in itertools.pairwise(grey):
-            field = reduce_field(self._flow(before, after), self.field_short_side_px)
+            field = reduce_field(self._flow(before, after))
             fields.append(field)
             confidence.append(texture(before, (field.shape[1], field.shape[0])))
         return np.stack(fields), gaps, np.stack(confidence)

@@ -13,8 +13,8 @@ from curation.plural import plural
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.scores.stamps import Stamps, table_files
+from pipelines.catalog.tables.unfinished import REMOVAL
 from pipelines.catalog.words.formatting import some_of
-from pipelines.changes.removal.parts import JOURNAL
 from pipelines.errors import Refused
 from pipelines.inputs.partition import Partition, read_seen
 from pipelines.job.status.live import read_live
@@ -147,7 +147,7 @@ def _why_unfinished(member: Member) -> str | None:
         state = "is unfinished, and may still be running" if live.running else "is unfinished"
         total = plural(live.sources, live.unit.removesuffix("s"))
         return f"{name} {state} ({live.stage}, {live.sources_done} of {total})"
-    if dataset.storage.exists(JOURNAL):
+    if dataset.storage.exists(REMOVAL):
         return f"{name} has an unfinished `clipmill remove`"
     sources = dataset.part_files("sources")
     if not sources or any("live" in each for each in sources) or dataset.compaction() is not None:

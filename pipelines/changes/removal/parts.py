@@ -22,8 +22,6 @@ from pipelines.store.commit import compact
 from pipelines.store.dependents import Dependent, media_in_use, register
 from pipelines.store.small_sources import LOCATION_COLUMNS, with_new_locations
 
-JOURNAL = REMOVAL
-
 
 def parts_holding(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, list[str] | None]:
     """By the place of each part that has any of these videos, or an unfinished removal, its names of them.
@@ -36,7 +34,7 @@ def parts_holding(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, list
             part = Dataset(place)
             if not part.storage.exists("job.yaml"):
                 found[place] = None
-            elif (uris := uris_to_clear(part, videos)) or part.storage.exists(JOURNAL) or parts_holding(part, videos):
+            elif (uris := uris_to_clear(part, videos)) or part.storage.exists(REMOVAL) or parts_holding(part, videos):
                 found[place] = uris
         except (OSError, ValueError, ImportError):  # the removal from the other datasets must not depend on it
             found[place] = None

@@ -19,12 +19,12 @@ from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.outputs import revoke_outputs
-from pipelines.catalog.tables.unfinished import JOB, MERGE
+from pipelines.catalog.tables.unfinished import JOB, MERGE, REMOVAL
 from pipelines.catalog.transaction import transaction
 from pipelines.changes.own_media import copying_media
 from pipelines.changes.removal._takedown import Takedown
 from pipelines.changes.removal.media import Show
-from pipelines.changes.removal.parts import JOURNAL, follow_parts, parts_holding, stranded_clips, uris_of, uris_to_clear
+from pipelines.changes.removal.parts import follow_parts, parts_holding, stranded_clips, uris_of, uris_to_clear
 from pipelines.changes.removal.places import clear_places
 from pipelines.changes.removal.plan import Deletion, Planner, Removal, plan_removal, planning
 from pipelines.choices.clip_changes import changing
@@ -151,7 +151,7 @@ def _begin(dataset: Dataset, planner: Planner, uris: Sequence[str], show: Show, 
         _copy_stranded(dataset, plan, show)
         journal = {"videos": plan.videos, "seconds": plan.seconds, "media": plan.media, "parts": in_parts}
         journal["exports"] = sorted({folder.split("/")[1] for folder in plan.deletion.shards})
-        dataset.storage.write(JOURNAL, json.dumps(journal | {"report": reported(dataset)[0]}).encode())
+        dataset.storage.write(REMOVAL, json.dumps(journal | {"report": reported(dataset)[0]}).encode())
     return plan.deletion
 
 
@@ -182,11 +182,11 @@ def finish_removal(dataset: Dataset, show: Show = lambda step: None) -> None:
 
 def _finish_journal(dataset: Dataset, show: Show) -> list[str]:
     storage = dataset.storage
-    if not storage.exists(JOURNAL):
+    if not storage.exists(REMOVAL):
         return []
     token = _at_work.set(_at_work.get() | {canonical_uri(storage)})
     try:
-        journal = dataset.read_record(JOURNAL, "delete it, and run the same `clipmill remove` again")
+        journal = dataset.read_record(REMOVAL, "delete it, and run the same `clipmill remove` again")
         return _finish(dataset, journal, show)
     finally:
         _at_work.reset(token)
@@ -206,7 +206,7 @@ def _finish(dataset: Dataset, journal: dict[str, Any], show: Show) -> list[str]:
     follow_parts(dataset)
     failures += _remove_from_merged(dataset, videos, show)
     clear_places(takedown, late=True)
-    storage.remove(JOURNAL)
+    storage.remove(REMOVAL)
     return failures + takedown.failures
 
 
