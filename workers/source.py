@@ -2,14 +2,10 @@
 
 import json
 import os
-import shutil
-import sys
-import tempfile
 import threading
 import time
-from collections.abc import Generator, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, replace
+from collections.abc import Generator, Iterator
+from dataclasses import asdict
 from typing import Any
 
 import cv2
@@ -19,24 +15,22 @@ from curation.clips.plan import StoredClip
 from curation.dataset.entries import Given, schema_of
 from curation.dataset.schema import CLIPS, merged_schema, scores_of
 from curation.dataset.segment import Segment
-from curation.dataset.steps import CannotSave, Handover, Steps, saving
+from curation.dataset.steps import CannotSave, Handover, Steps
 from curation.dataset.telemetry import span
 from curation.errors import CannotDecode
-from curation.fetch.archives import Archives
 from curation.fetch.failures import RefusedByServer
-from curation.fetch.identity import checksum
 from curation.fetch.input_policy import Forbidden, enforce
-from curation.fetch.local_file import Fetched, fetched
+from curation.fetch.local_file import Fetched
 from curation.fetch.location import local_path
 from curation.fetch.opt_out import SKIP, OptOuts
 from curation.fetch.pace import Pace
 from curation.source import SourceReport, SourceSettings, SourceStage, StepsFinished, StoredSegment, failed_row
 from curation.source.position import reporting_position
 from curation.storage.storage import Storage
-from curation.url_secrets import without_passwords
 from workers import watchdog
 from workers.child import answer_early
 from workers.node_check import container_of
+from workers.source_files import SourceFiles
 from workers.wire import message, pack
 
 _TRACED = ("source_id", "status", "reason", "clips", "duration_s", "probe_s", "cuts_s", "clips_s", "scores_s")
@@ -182,74 +176,3 @@ class SourceActor:
 
             ray.get(self._ledger.note_overdue.remote(uri), timeout=_LEDGER_S)
         os._exit(OVERDUE)
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# How a worker gets a source's file. Of a long video that several share, only the first worker fetches it.
-
-
-class SourceFiles:
-    """Keeps the last shared video open, because the next item is probably another of its steps."""
-
-    def __init__(self) -> None:
-        self._archives, self._copy = Archives(), ExitStack()
-        self._last: tuple[dict[str, Any], Fetched, Steps] | None = None  # with what `share` said about it
-
-    @contextmanager
-    def opened(
-        self, address: str, item: Mapping[str, Any], asked: Mapping[str, Any], place: Mapping[str, Any], pace: Pace
-    ) -> Iterator[tuple[Fetched, Steps]]:
-        """The file and its steps. `asked`: what the driver says after a handover; else empty.
-
-        Raises:
-            CannotDecode, Forbidden: as `fetched` does, and for a file that opts out.
-            CannotSave: the shared copy cannot be read.
-        """
-        shared, dataset = asked.get("source"), item.get("dataset")
-        if self._last is None or self._last[0] != shared:
-            self._last = None
-            self._copy.close()
-        storage, uri = Storage(dataset) if dataset else None, without_passwords(address)
-        if shared is None:
-            with fetched(address, place, self._archives, pace, item.get("content")) as source:
-                opt_outs = OptOuts(uri, skips=SKIP in place)
-                opt_outs.read_file(source.path, source.columns)
-                columns = {**source.columns, **opt_outs.columns()}
-                yield replace(source, columns=columns), Steps(storage, uri, checksum(source.path))
-            return
-        if self._last is None:
-            assert storage is not None
-            path = shared.get("path") or self._local_path(storage, shared["copy"])
-            self._last = (
-                shared,
-                Fetched(path, shared["size"], shared["columns"]),
-                Steps(storage, uri, shared["checksum"]),
-            )
-        _, source, steps = self._last
-        steps.only, steps.handed_over = asked.get("only"), asked["handed_over"]
-        yield source, steps
-
-    def share(self, source: Fetched, steps: Steps) -> dict[str, Any]:
-        """What other workers need to open this source. A temporary copy goes into the dataset. Raises CannotSave."""
-        if self._last is not None:
-            return self._last[0]
-        shared = {"steps": steps.folder, "checksum": steps.checksum, "size": source.size, "columns": source.columns}
-        if source.in_place:
-            self._last = shared | {"path": source.path}, source, steps
-            return self._last[0]
-        assert steps.storage is not None
-        name = f"{steps.folder}/video{os.path.splitext(source.path)[1]}"
-        with saving(), open(source.path, "rb") as video, steps.storage.new_file(name) as copy:
-            shutil.copyfileobj(video, copy)
-        return shared | {"copy": name}
-
-    def _local_path(self, storage: Storage, name: str) -> str:
-        if storage.is_local:
-            return storage.path(name)
-        # A job ends by killing its workers. Only a file without a name goes with them, and only Linux can reopen one.
-        make = tempfile.TemporaryFile if sys.platform == "linux" else tempfile.NamedTemporaryFile
-        file = self._copy.enter_context(make(prefix="clipmill-"))
-        path = file.name if isinstance(file.name, str) else f"/proc/self/fd/{file.fileno()}"
-        with saving():
-            storage.download(name, path)
-        return path

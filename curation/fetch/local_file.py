@@ -2,10 +2,10 @@
 
 import os
 import re
+import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 from fsspec.implementations.local import LocalFileSystem
@@ -41,11 +41,11 @@ class Fetched:
 
 @contextmanager
 def fetched(
-    uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace | None = None, content: bytes | None = None
+    uri: str, place: Mapping[str, Any], archives: Archives, pace: Pace | None = None, downloaded: str | None = None
 ) -> Iterator[Fetched]:
     """The source itself, or a copy on this node's disk while the block runs. Raises CannotDecode, Forbidden.
 
-    `content`: the bytes of an object that has been fetched already.
+    `downloaded`: the path of a file with its bytes, for an object that has been fetched already.
     """
     if not is_web(uri):  # a `Guard` checks each connection
         check_allowed(uri)
@@ -57,7 +57,7 @@ def fetched(
             return
     with scratch_folder() as folder:
         if member is None:
-            yield _copied(uri, folder, pace or Pace(), OptOuts(uri, skips=SKIP in place), content)
+            yield _copied(uri, folder, pace or Pace(), OptOuts(uri, skips=SKIP in place), downloaded)
         elif member.kind == "frames":
             if "fps" not in place:
                 raise CannotDecode("no_timestamps", f"{uri}: numbered frames need a frame rate; set input.fps")
@@ -70,7 +70,7 @@ def fetched(
             yield Fetched(path)
 
 
-def _copied(uri: str, folder: str, pace: Pace, opt_outs: OptOuts, content: bytes | None) -> Fetched:
+def _copied(uri: str, folder: str, pace: Pace, opt_outs: OptOuts, downloaded: str | None) -> Fetched:
     fs, path = file_system(uri)
     is_local = isinstance(fs, LocalFileSystem)
     name = os.path.basename(uri if is_local else without_query(path)) or "source"
@@ -80,8 +80,8 @@ def _copied(uri: str, folder: str, pace: Pace, opt_outs: OptOuts, content: bytes
         return Fetched(copy)
     if not _web_page.is_known_page(uri):
         try:
-            if content is not None:
-                Path(copy).write_bytes(content)
+            if downloaded is not None:
+                shutil.copyfile(downloaded, copy)
                 return Fetched(copy)
             if not is_web(path):
                 fs.get_file(path, copy)

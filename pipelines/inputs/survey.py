@@ -65,7 +65,7 @@ class Pending(NamedTuple):
 
     def block(self, dataset: str) -> pa.Table:
         """Its message to a `SourceActor`."""
-        source = {"uri": [self.uri], "address": [self.address], "size": [self.size], "given": [self.given]}
+        source = {"uri": [self.uri], "address": [self.address], "given": [self.given]}
         return pa.table(source | {"input_hash": [self.input_hash], "dataset": [dataset]})
 
 

@@ -98,6 +98,7 @@ class Actor:
         leaving_since: from then on it takes no batch, and ends once it has none.
         has_failed: with its last batch.
         answered_at: when it last got work, or told of progress.
+        upcoming: the waiting source that a reader fetches meanwhile.
         name: of its watchdog.
     """
 
@@ -116,6 +117,7 @@ class Actor:
     leaving_since: float | None = None
     has_failed: bool = False
     answered_at: float = 0.0
+    upcoming: Block | None = None
     since: float = field(default_factory=now)
     name: str = field(default_factory=lambda: uuid4().hex)
 

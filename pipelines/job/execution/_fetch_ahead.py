@@ -1,59 +1,47 @@
-"""The driver of local processes fetches the next small videos from an object store, while they decode others.
+"""Which waiting video a reader fetches from an object store while it decodes another.
 
-For a small video, the wait for its request is a large part of the work. A large one is left to its worker.
+The video stays in the queue, so it waits for no reader that is slow or lost: another one takes it once nothing else is
+left, and fetches it again.
 """
 
-from collections import deque
-from collections.abc import Generator, Iterable
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from collections.abc import Collection, Iterable
+from typing import Protocol
 
 import pyarrow as pa
 
-from curation.fetch.input_policy import check_allowed
 from curation.fetch.member import member_of
 from curation.fetch.store_urls import StoreUrl
-from curation.storage.storage import Storage
-
-_AHEAD = 4
-_LARGEST_BYTES = 16 << 20
-_PATIENCE_S = 2.0  # the driver answers no worker while it waits
-
-Item = tuple[str, pa.Table]
+from pipelines.job.execution._queue import Block
 
 
-def with_small_videos(items: Iterable[Item]) -> Generator[Item, None, None]:
-    """Yield the items in order. The block of a video that has been fetched has its bytes in the column `content`."""
-    pool = ThreadPoolExecutor(_AHEAD)
-    waiting: deque[tuple[Item, Future[bytes] | None]] = deque()
-    try:
-        for name, block in items:
-            address = _small_object(block)
-            waiting.append(((name, block), pool.submit(_fetch, address) if address else None))
-            while waiting and (len(waiting) > _AHEAD or waiting[0][1] is None):
-                yield _with_content(*waiting.popleft())
-        while waiting:
-            yield _with_content(*waiting.popleft())
-    finally:
-        pool.shutdown(wait=False, cancel_futures=True)
+class Reader(Protocol):
+    """A worker of the first stage. `upcoming`: the block whose video it fetches."""
+
+    upcoming: Block | None
 
 
-def _small_object(block: pa.Table) -> str | None:
-    if "address" not in block.column_names:
+def object_of(table: pa.Table) -> str | None:
+    """Return the address of the object that this input of a reader needs, if it is one."""
+    if "address" not in table.column_names or "steps" in table.column_names:
         return None
-    address, size = block["address"][0].as_py(), block["size"][0].as_py()
-    is_object = StoreUrl.parse(address) is not None and member_of(address) is None
-    return address if is_object and size is not None and size <= _LARGEST_BYTES else None
+    address: str = table["address"][0].as_py()
+    return address if StoreUrl.parse(address) is not None and member_of(address) is None else None
 
 
-def _fetch(address: str) -> bytes:
-    check_allowed(address)
-    return Storage(address).read("")
+def next_for(reader: Reader, readers: Iterable[Reader], waiting: Collection[Block]) -> Block:
+    """Return the block that an idle reader takes, and set its `upcoming`."""
+    promised = {each.upcoming for each in readers}
+    free = [block for block in waiting if block not in promised]
+    taken = reader.upcoming
+    if taken is None or taken not in waiting:
+        taken = next(iter(free or waiting))
+    # The last one, so that the first, which are the largest, start side by side.
+    reader.upcoming = next((block for block in reversed(free) if block.address and block is not taken), None)
+    return taken
 
 
-def _with_content(item: Item, content: Future[bytes] | None) -> Item:
-    name, block = item
-    if content is not None:
-        with suppress(Exception):  # its worker fetches it then, and reports what is wrong
-            block = block.append_column("content", pa.array([content.result(_PATIENCE_S)], pa.large_binary()))
-    return name, block
+def input_for(reader: Reader, block: Block) -> pa.Table:
+    """Return what the reader is sent for this block."""
+    if reader.upcoming is None:
+        return block.value
+    return block.value.append_column("upcoming", pa.array([reader.upcoming.address]))

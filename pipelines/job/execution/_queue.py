@@ -2,7 +2,7 @@
 
 import math
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
@@ -25,6 +25,7 @@ class Block:
         alone: a worker has died with it, so it gets a worker to itself.
         failures: its attempts in this stage so far.
         doubt: a failure in one of the segments that a reader has made of it.
+        address: of a source that a reader can fetch ahead.
     """
 
     item: str
@@ -35,6 +36,7 @@ class Block:
     alone: bool = False
     failures: tuple[Failure, ...] = ()
     doubt: str | None = None
+    address: str | None = None
 
 
 class Queue:
@@ -47,6 +49,12 @@ class Queue:
     def __len__(self) -> int:
         return len(self._blocks)
 
+    def __iter__(self) -> Iterator[Block]:
+        return iter(self._blocks)
+
+    def __contains__(self, block: object) -> bool:
+        return block in self._blocks
+
     @property
     def first(self) -> Block:
         return self._blocks[0]
@@ -57,6 +65,10 @@ class Queue:
         else:
             self._blocks.append(block)
         self._count(block, 1)
+
+    def remove(self, block: Block) -> None:
+        self._blocks.remove(block)
+        self._count(block, -1)
 
     def has_batch(self) -> bool:
         """Whether waiting would not make the next batch any larger."""

@@ -19,7 +19,8 @@ import pyarrow as pa
 from curation.storage.attempts import shared_claim
 from curation.url_secrets import without_secrets
 from pipelines.errors import Refused
-from pipelines.job.execution._queue import places_for
+from pipelines.job.execution._fetch_ahead import input_for, next_for, object_of
+from pipelines.job.execution._queue import Block, places_for
 from pipelines.job.execution.executor import BATCH_BYTES, Event, Outcome, Stage
 from pipelines.report.usage import MOST_STALLS, STALLED_S, NodeUsage, StageUsage, Stall, Totals, Usage
 from workers import watchdog
@@ -38,6 +39,7 @@ class _Process:
     name: str  # of its watchdog
     is_busy: bool = False
     item: str | None = None  # that it reads
+    upcoming: Block | None = None  # that it fetches meanwhile
     kept: list[str] = field(default_factory=list)  # items that it has read, and whose last segments are not stored yet
     has_kept_item: bool = False  # segments of `item` wait too
     is_scoring: bool = False
@@ -72,21 +74,34 @@ class LocalExecutor:
             batch = min(batch, items // (_BATCHES_EACH * number))
         self._gathering = Gathering(batch, BATCH_BYTES, _WAIT_S) if batch > 1 else None
         self._suspects: set[str] = set()  # a process has died with them, so they share none with others
+        self._waiting: list[Block] = []
+        self._fetches_ahead = False
         self.meter = LocalMeter(stages)
 
     def expect(self, items: int) -> None:
         self._stages, self._number = self._spare_stages, self.capacity
 
     def has_room(self) -> bool:
-        return sum(each.is_busy for each in self._processes.values()) < self._number
+        return self._busy + len(self._waiting) < self._number * (2 if self._fetches_ahead else 1)
 
     def submit(self, item: str, block: pa.Table) -> None:
         while self._at_first:
             self._at_first -= 1
             self._start()
-        process = next((each for each in self._processes.values() if not each.is_busy), None) or self._start()
-        process.item, process.is_busy = item, True
-        process.child.send((block, item in self._suspects))
+        address = object_of(block)
+        self._waiting.append(Block(item, block, address=address))
+        self._fetches_ahead |= address is not None
+
+    @property
+    def _busy(self) -> int:
+        return sum(each.is_busy for each in self._processes.values())
+
+    def _dispatch(self) -> None:
+        while self._waiting and self._busy < self._number:
+            process = next((each for each in self._processes.values() if not each.is_busy), None) or self._start()
+            self._waiting.remove(block := next_for(process, self._processes.values(), self._waiting))
+            process.item, process.is_busy = block.item, True
+            process.child.send((input_for(process, block), block.item in self._suspects))
 
     def _start(self) -> _Process:
         name = uuid4().hex
@@ -97,6 +112,7 @@ class LocalExecutor:
         return process
 
     def wait(self) -> Iterator[Event]:
+        self._dispatch()
         for process in self._processes.values():
             if process.kept and not process.is_busy:  # the caller has no more items for it
                 process.is_busy = True

@@ -23,6 +23,7 @@ from curation.cluster import view
 from curation.storage.attempts import Run
 from pipelines.job.cluster.membership import Grant
 from pipelines.job.execution._actors import Actor, ActorPool, Cost, able_actors, best_of, has_room, now
+from pipelines.job.execution._fetch_ahead import input_for, next_for, object_of
 from pipelines.job.execution._launcher import Launcher, Startup
 from pipelines.job.execution._meter import Meter
 from pipelines.job.execution._opinions import Opinions
@@ -85,6 +86,7 @@ class RayExecutor:
         self._losses: dict[str, set[str | None]] = defaultdict(set)  # of each item, the nodes that were lost with it
         self._events: list[Event] = []
         self._warned: set[str] = set()
+        self._fetches_ahead = False
         self._pools: list[ActorPool] = []
         for stage in reversed(stages):
             demand, following = demand_of(stage.name, stage.pool, stage.balanced), next(iter(self._pools), None)
@@ -117,11 +119,14 @@ class RayExecutor:
 
     def has_room(self) -> bool:
         readers = self._pools[0]
-        return all(pool.loaded for pool in self._pools) and len(readers.waiting) < len(readers.actors)
+        places = len(readers.actors) * (2 if self._fetches_ahead else 1)
+        return all(pool.loaded for pool in self._pools) and len(readers.waiting) < places
 
     def submit(self, item: str, block: pa.Table) -> None:
         self._open[item] += 1
         readers, waiting = self._pools[0], Block(item, block, since=now(), failures=self._failures.pop(item, ()))
+        waiting.address = object_of(block)
+        self._fetches_ahead |= waiting.address is not None
         if waiting.failures:
             readers.doubted.append(waiting)
         else:
@@ -221,7 +226,11 @@ class RayExecutor:
             return False
         its_part = math.ceil(max(1, waiting.clips) / len(able)) if is_last else math.inf
         actor = best_of(able, waiting.first.node, self._gpu_nodes)
-        self._send(actor, waiting.take(1 if warms_up else its_part))
+        if pool is self._pools[0] and self._fetches_ahead:
+            waiting.remove(block := next_for(actor, pool.actors, waiting))
+            self._send(actor, [block])
+        else:
+            self._send(actor, waiting.take(1 if warms_up else its_part))
         return True
 
     def _send(self, actor: Actor, blocks: list[Block]) -> None:
@@ -237,7 +246,7 @@ class RayExecutor:
             answer, *segments = score.remote(*(block.value for block in blocks))
             self._expect(actor, answer, partial(self._scored, blocks=blocks, segments=segments), blocks)
         else:
-            self._step(actor, blocks[0].value)
+            self._step(actor, input_for(actor, blocks[0]))
 
     def _step(self, actor: Actor, block: Any) -> None:
         actor.working_since = actor.answered_at = now()

@@ -23,7 +23,6 @@ from curation.weights.implementations import LOCAL_CAPTIONER
 from curation.weights.published import TRANSNETV2
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import Refused
-from pipelines.job.execution._fetch_ahead import with_small_videos
 from pipelines.job.execution.division import LEAST_GPUS, coordinators_for, coordinators_for_gpus, divided, narrowest
 from pipelines.job.execution.executor import Event, Executor, Stage, stream
 from pipelines.job.execution.local import LocalExecutor, LocalMeter
@@ -176,8 +175,6 @@ class Workplace(ExitStack):
         with self.metering(), closing(self._executor(work, number, size)) as executor:
             self.callback(executor.close)  # after Ctrl-C nobody may resume this generator
             resources = self._spec.resources
-            if isinstance(executor, LocalExecutor):
-                items = self.enter_context(closing(with_small_videos(items)))
             for event in while_scores_succeed(stream(executor, items, resources.attempts), resources):
                 self._progress.warn(event.note.get("warnings", ()))
                 yield event

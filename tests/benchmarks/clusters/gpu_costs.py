@@ -49,6 +49,7 @@ class Video(NamedTuple):
     read_s: float
     deadly: bool = False
     is_missing: bool = False
+    column_names: tuple[str, ...] = ()  # it stands for a reader's table
 
 
 @dataclass(eq=False)

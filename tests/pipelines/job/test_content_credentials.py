@@ -23,7 +23,7 @@ from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.web_server import web_server
 from tests.references import ROOT
-from workers.source import SourceFiles
+from workers.source_files import SourceFiles
 
 GENERATED = "trainedAlgorithmicMedia"
 REFUSAL = "cawg.ai_training=notAllowed"

@@ -33,8 +33,9 @@ class Reader:
         while item == "slow" and not (self.folder / "release").exists():
             time.sleep(0.02)
         for index in range(30 if item == "long" else 1):
-            (self.folder / f"read-{item}-{index}").touch()
-            yield message("segment", item, {"index": index, "reader": os.getpid()}, pa.py_buffer(b"clips"))
+            (self.folder / f"read-{Path(item).name}-{index}").touch()
+            note = {"index": index, "reader": os.getpid(), "upcoming": block.to_pylist()[0].get("upcoming")}
+            yield message("segment", item, note, pa.py_buffer(b"clips"))
 
 
 class Writer(Reader):
@@ -51,7 +52,22 @@ class Writer(Reader):
 def run(folder, names, way="ray", readers=Pool(2, 0.5), writer=(Writer, Pool(1, 0.5)), processes=2):  # noqa: B008
     stages = [Stage("source", Reader, (str(folder),), readers), Stage("writer", writer[0], (str(folder),), writer[1])]
     with closing(RayExecutor(stages, len(names)) if way == "ray" else LocalExecutor(stages, processes)) as executor:
-        yield from stream(executor, ((name, pa.table({"uri": [name]})) for name in names), attempts=2)
+        yield from stream(executor, ((name, pa.table({"uri": [name], "address": [name]})) for name in names), 2)
+
+
+@pytest.mark.parametrize("way", ["ray", "local"])
+def test_a_reader_is_told_its_next_object_which_does_not_wait_for_a_slow_one(tmp_path, way):
+    names, upcoming, expected, done = [f"s3://bucket/{number}" for number in range(20)], {}, 0, []
+    for kind, item, note in run(tmp_path, ["slow", *names], way):
+        if kind == "receipt":
+            expected += upcoming.get(note["reader"]) == item
+            upcoming[note["reader"]] = note["upcoming"]
+        else:
+            done.append(item)
+        if len(done) == len(names):
+            (tmp_path / "release").touch()
+    assert sorted(done) == [*sorted(names), "slow"]
+    assert expected >= len(names) // 2
 
 
 @pytest.mark.long

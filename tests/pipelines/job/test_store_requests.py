@@ -3,6 +3,7 @@
 import os
 import threading
 from collections import Counter
+from pathlib import Path
 from unittest.mock import Mock
 
 import pyarrow as pa
@@ -12,6 +13,8 @@ from s3fs import S3FileSystem
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
+from curation.errors import CannotDecode
+from curation.fetch.pace import Pace
 from curation.storage import fence, segment_copies, store_cache
 from curation.storage.storage import Storage
 from curation.storage.store_cache import as_listed
@@ -20,15 +23,15 @@ from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.locks import tables_locked
 from pipelines.catalog.transaction import transaction
 from pipelines.export.shards.write import export
-from pipelines.inputs.survey import Pending
-from pipelines.job.execution._fetch_ahead import with_small_videos
 from pipelines.service.jobs.logs import LOG, log_so_far
 from pipelines.store.commit import Committer, compact
 from tests.object_store import counting
+from tests.pipelines.hosts import wait_until
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, write_short_films
 from tests.workers.test_messages import segment
 from workers.process import StageChain
+from workers.source_files import SourceFiles
 from workers.wire import message, pack
 
 
@@ -86,14 +89,24 @@ def test_a_claimed_write_takes_three_requests_and_its_staged_copies_do_not_pile_
     assert sorted(storage.files_below("")) == ["first", "large", "second", "small"]
 
 
-def test_small_videos_are_fetched_ahead_and_all_others_are_left_to_their_workers(storage, requests):
-    sizes = {"a": 1, "missing": 1, "large": 1 << 30, "unknown": None, "b": 1}
-    for name in sizes.keys() - {"missing"}:
+def test_the_next_video_is_fetched_once_while_the_current_one_is_open(storage, requests):
+    for name in "abc":
         storage.write(name, name.encode())
-    sources = [Pending(name, size, None, "", 0, storage.url(name)) for name, size in sizes.items()]
-    items = with_small_videos((each.uri, each.block("")) for each in sources)
-    found = [(name, block.to_pylist()[0].get("content")) for name, block in items]
-    assert found == [("a", b"a"), ("missing", None), ("large", None), ("unknown", None), ("b", b"b")]
+    requests.clear()
+    files = SourceFiles()
+
+    def read(name, upcoming=None):
+        item = {"upcoming": upcoming and storage.url(upcoming)}
+        with files.opened(storage.url(name), item, {}, {}, Pace()) as (source, _):
+            if upcoming:
+                wait_until(lambda: any(each.endswith(f"/{upcoming}") for each in requests), 30, requests.__repr__)
+            return Path(source.path).read_text()
+
+    assert [read("a", "b"), read("b", "missing")] == ["a", "b"]
+    assert [each[-2:] for each in requests if not each.endswith("missing")] == ["/a", "/b"]
+    with pytest.raises(CannotDecode, match="missing"):
+        read("missing")
+    assert [read("a", "b"), read("c")] == ["a", "c"], "another worker has taken b"
 
 
 def test_a_process_reads_on_while_its_last_segments_are_uploaded():
