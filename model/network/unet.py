@@ -8,7 +8,7 @@ those of diffusers' `UNetSpatioTemporalConditionModel`, so published checkpoints
 The network knows nothing of diffusion (`model/diffusion/`), of parallelism or of files (`checkpoints.py`).
 
 As published, new temporal convolutions start as the identity. New temporal attention is mixed in with a weight of 0.38,
-so it changes the image model's output before any training.
+so it changes the image model's output before any training. `start_as_image_model` removes that; the paper does not.
 """
 
 from __future__ import annotations
@@ -204,6 +204,26 @@ class VideoUNet(nn.Module):
         return x.to(sample.dtype).contiguous().unflatten(0, (b, frames))
 
     # ---- training and deployment ---------------------------------------------------------------------------------
+
+    @torch.no_grad()
+    def start_as_image_model(self) -> None:
+        """Zero the last layers of all temporal branches: until it is trained, the network treats frames as images.
+
+        Fresh temporal convolutions start that way as published; fresh temporal attention does not, and disturbs the
+        image model it was put into by a weight of 1 - sigmoid(0.5) = 0.38. This is an option, not what the paper did.
+        """
+        for module in self.modules():
+            if isinstance(module, VideoTransformer):
+                last = [module.time_pos_embed.linear_2]
+                for block in module.temporal_transformer_blocks:
+                    last += [block.ff_in.net[2], block.attn1.to_out[0], block.attn2.to_out[0], block.ff.net[2]]
+            elif isinstance(module, VideoResBlock):
+                last = [module.temporal_res_block.conv2]
+            else:
+                continue
+            for layer in last:
+                layer.weight.zero_()
+                layer.bias.zero_()
 
     def enable_activation_checkpointing(self, enabled: bool = True) -> None:
         """Recompute every residual block and every transformer, spatial and temporal, in the backward pass."""

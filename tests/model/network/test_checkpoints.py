@@ -171,6 +171,9 @@ def test_image_weights_initialise_the_video_model(tmp_path, layout):
             parameter.zero_()
         expected = image(sample[:, :, :4], c_noise, context, ids, image_only=only)
         assert relative_difference(video(sample, c_noise, context, ids, image_only=only), expected) < 1e-5
+        # And so it is for clips, once the fresh temporal layers are told to start as the identity.
+        video.start_as_image_model()
+        assert relative_difference(video(sample, c_noise, context, ids), expected) < 1e-5
 
 
 def test_missing_and_surplus_keys_are_listed_and_counted(tmp_path):
