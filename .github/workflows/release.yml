@@ -1,4 +1,4 @@
-# For a tag such as v0.11.0: the wheel and the manual's site, as the run's artifacts. Nothing is published.
+# For a tag such as v0.12.0: the wheel and the manual's site, as the run's artifacts. Nothing is published.
 name: release
 
 on:
