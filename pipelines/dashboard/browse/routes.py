@@ -40,7 +40,7 @@ from pipelines.dashboard.common.proxy import check_may_change, why_read_only
 from pipelines.dashboard.common.registry import Registry, opened_dataset
 from pipelines.dashboard.common.save_dialog import replaced
 from pipelines.dashboard.common.static_files import static_link
-from pipelines.dashboard.common.view import read_view, search_in_browse
+from pipelines.dashboard.common.view import read_view
 from pipelines.report import figures
 from pipelines.search.find import Found, Question, read_picture
 from pipelines.search.vectors import model_of
@@ -100,10 +100,6 @@ def browse_routes(
                 yield data
             except Expired as error:
                 raise HTTPException(410, str(error)) from None
-
-    @router.get("/find")
-    def find(request: Request, name: str) -> RedirectResponse:
-        return RedirectResponse(f"{dataset_link(name, base)}/browse?{search_in_browse(request.query_params)}")
 
     @router.get("/review")
     def review(request: Request, name: str) -> RedirectResponse:

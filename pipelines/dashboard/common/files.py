@@ -284,19 +284,14 @@ class _CsvWriter:
     """Record batches as CSV, with the interface of a ParquetWriter."""
 
     def __init__(self, path: str, whole: pa.Schema) -> None:
-        self._header = as_cells(pa.array(whole.names)).to_pylist()
+        self._header = cells(pa.array(whole.names)).to_pylist()
         self._writer = csv.CSVWriter(path, pa.schema([(name, pa.string()) for name in self._header]))
 
     def write_batch(self, batch: pa.RecordBatch) -> None:
-        self._writer.write_table(pa.table([as_cells(column) for column in batch.columns], names=self._header))
+        self._writer.write_table(pa.table([cells(column) for column in batch.columns], names=self._header))
 
     def close(self) -> None:
         self._writer.close()
-
-
-def as_cells(column: pa.Array) -> pa.Array:
-    """A column as text for a spreadsheet: lists by semicolons, and no text that one would run as a formula."""
-    return cells(column)
 
 
 def _piece(request: Request, where: OpenDataset, row: dict[str, Any], what: str, kind: str) -> Response:

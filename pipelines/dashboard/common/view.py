@@ -105,11 +105,6 @@ def read_view(dataset: OpenDataset, query: Mapping[str, str]) -> View:
     return view_of(dataset, read_decision(dataset.dataset, name), show)
 
 
-def search_in_browse(query: Mapping[str, str]) -> str:
-    """The query of Browse for that of a link to `/find`."""
-    return urlencode({"q" if key == "words" else key: value for key, value in query.items()}, quote_via=quote)
-
-
 def view_of(dataset: OpenDataset, record: dict[str, Any], show: str) -> View:
     """The view of a saved decision."""
     return View(parse_rules(record, scores=dataset.snapshot.filterable), record, show)

@@ -32,9 +32,8 @@ def picture(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
-def test_a_link_to_find_leads_to_browse_where_the_result_is_saved(page: Page, server: str, root: Path) -> None:
-    page.goto(f"{server}/d/films/find?words=dogs")
-    page.wait_for_url("**/browse?q=dogs")
+def test_the_result_of_a_search_is_saved(page: Page, server: str, root: Path) -> None:
+    page.goto(f"{server}/d/films/browse?q=dogs")
     expect(page.locator(".tile")).to_contain_text([f"a dog {ATTACK}"])
     expect(page.get_by_role("status")).to_contain_text("searched in captions: no clip has an embedding")
     page.get_by_role("button", name="Save as").click()

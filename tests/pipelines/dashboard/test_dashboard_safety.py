@@ -96,10 +96,10 @@ def test_only_requests_that_name_this_machine_are_answered(server: str) -> None:
 
 
 def test_a_cell_that_a_spreadsheet_would_run_is_disarmed() -> None:
-    from pipelines.dashboard.common.files import as_cells
+    from pipelines.catalog.words.spreadsheet import cells
 
-    assert as_cells(pa.array(["=HYPERLINK(1)", "a=b", None])).to_pylist() == ["'=HYPERLINK(1)", "a=b", None]
+    assert cells(pa.array(["=HYPERLINK(1)", "a=b", None])).to_pylist() == ["'=HYPERLINK(1)", "a=b", None]
     for column in (pa.array([["=1+1"]]), pa.array(["=1+1"], pa.large_string()), pa.array(["=1+1"]).dictionary_encode()):
-        assert as_cells(column).to_pylist() == ["'=1+1"]
-    assert as_cells(pa.array([-3.5])).to_pylist() == ["-3.5"]
-    assert as_cells(pa.array([["a", "b"], []])).to_pylist() == ["a;b", ""]
+        assert cells(column).to_pylist() == ["'=1+1"]
+    assert cells(pa.array([-3.5])).to_pylist() == ["-3.5"]
+    assert cells(pa.array([["a", "b"], []])).to_pylist() == ["a;b", ""]
