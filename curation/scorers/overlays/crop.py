@@ -1,4 +1,8 @@
-"""The rectangle to keep: without overlays, with the faces, and with as much as possible of the subject."""
+"""The rectangle to keep: without overlays, with the faces, and with as much as possible of the subject.
+
+A rectangle is rejected if it lacks the subject, loses over 30 % of the image and over 20 % of the subject, or loses
+over 35 % of the image's middle and the people's upper bodies.
+"""
 
 import itertools
 import math
