@@ -27,7 +27,7 @@ FOLDERS = {
     ),
     # The other actors come after these.
     "workers": "cpu_clock watchdog wire child node_check ledger tasks rendering "
-    "_isolated scoring source writer process preload preload_text",
+    "_isolated scoring source_files source writer process preload preload_text",
     "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS}",
     "model": (
         "errors permissions _device _autoencoder network conditioning diffusion data video_io tasks training families "
