@@ -135,7 +135,8 @@ class Inputs:
 
     def _prepared(self, root):
         clips = pq.read_table(root / "clips", columns=["clip_id", "source_uri", "duplicate_of"])
-        has_copy = pc.field("duplicate_of").is_valid() | pc.field("clip_id").isin(clips["duplicate_of"].drop_null())
+        originals = clips["duplicate_of"].drop_null().combine_chunks()
+        has_copy = pc.field("duplicate_of").is_valid() | pc.field("clip_id").isin(originals)
         uris, copied = clips["source_uri"].to_pylist(), set(clips.filter(has_copy)["source_uri"].to_pylist())
         first, last = uris[0], next((uri for uri in reversed(uris) if uri not in copied), uris[-1])
         for name, rule in {"own": {"matches": [f"{self.videos(PIECES)}/*"]}, "most": {"not_in": [first]}}.items():
