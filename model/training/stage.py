@@ -220,8 +220,7 @@ class StageTrainer:
                 loss = values.get("held_out_ema/loss", values["held_out/loss"])  # of the weights that are exported
                 self._measured = {"loss": loss, "clips": held_out.fingerprint} if math.isfinite(loss) else None
                 is_best, lowest = loss < lowest, min(lowest, loss)
-            is_due = saving.validate_every and (self.step % saving.validate_every == 0 or self.step == stage.steps)
-            if validate and is_due and not result.stop:
+            if validate and saving.validates_at(self.step, stage.steps) and not result.stop:
                 self._save_and_validate(validate, values, result, is_best=is_best)
                 continue
             if self._log is not None:

@@ -39,7 +39,7 @@ class WandbLog:
     """Of one stage, on the first rank. If the client fails, the run warns and continues without it."""
 
     def __init__(self, config: TrainConfig, stage: StageConfig, folder: Folder, run_id: str) -> None:
-        self._stage, self._folder, self._validate_every = stage.name, folder, config.saving.validate_every
+        self._stage, self._folder, self._saving = stage, folder, config.saving
         self._run: Any = None
         with self._optional():
             self._run = _open_run(config, folder.parent, run_id)
@@ -50,7 +50,7 @@ class WandbLog:
         if self._run is None:
             return
         row: dict[str, Any] = {name: value for name, value in values.items() if math.isfinite(value)} | {"step": step}
-        if not self._validate_every or step % self._validate_every:
+        if not self._saving.validates_at(step, self._stage.steps):
             self._log(row)
             return
         with tempfile.TemporaryDirectory(prefix="clipmill-") as scratch, self._optional():
@@ -64,7 +64,7 @@ class WandbLog:
 
     def _log(self, row: dict[str, Any]) -> None:
         with self._optional():
-            self._run.log({f"{self._stage}/{name}": value for name, value in row.items()})
+            self._run.log({f"{self._stage.name}/{name}": value for name, value in row.items()})
 
     def _videos(self, step: int, scratch: Path) -> list[Any]:
         """They are read from the output, where the other ranks have put theirs."""
@@ -84,7 +84,7 @@ class WandbLog:
         try:
             yield
         except Exception as error:  # the client has no common class for its errors
-            log.warning("Weights & Biases has failed (%s); %s continues without it", error, self._stage)
+            log.warning("Weights & Biases has failed (%s); %s continues without it", error, self._stage.name)
             self._run = None
 
 

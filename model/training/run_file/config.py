@@ -359,6 +359,9 @@ class SavingConfig:
         """`held_out_every`, or its default."""
         return self.validate_every if self.held_out_every is None else self.held_out_every
 
+    def validates_at(self, step: int, last_step: int) -> bool:
+        return self.validate_every > 0 and (step % self.validate_every == 0 or step == last_step)
+
 
 @dataclass(config=STRICT, kw_only=True, frozen=True)
 class RecoveryConfig:

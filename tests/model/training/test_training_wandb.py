@@ -76,10 +76,11 @@ def test_stages_and_restarts_are_one_run_with_metrics_and_videos(tmp_path, shard
     assert [(row.get("a/step"), row.get("b/step")) for row in rows] == [(1, None), (2, None), (None, 1)]
     lines = [json.loads(line) for line in (tmp_path / "run/01-a/metrics.jsonl").read_text().splitlines()]
     assert [row["a/loss"] for row in rows[:2]] == pytest.approx([line["loss"] for line in lines], rel=1e-5)
-    (sampled,) = tmp_path.glob("run/01-a/samples/*.mp4")
-    (sent,) = tmp_path.glob("run/wandb/offline-run-*/files/media/videos/**/*.mp4")
-    assert sent.read_bytes() == sampled.read_bytes()
-    assert json.loads(sampled.with_suffix(".json").read_text())["prompt"] in json.dumps(rows[1])
+    sampled = sorted(tmp_path.glob("run/0*/samples/*.mp4"))  # each step is a regular one or a stage's last
+    sent = sorted(tmp_path.glob("run/wandb/offline-run-*/files/media/videos/**/*.mp4"))
+    for row, video, copy in zip(rows, sampled, sent, strict=True):
+        assert copy.read_bytes() == video.read_bytes()
+        assert json.loads(video.with_suffix(".json").read_text())["prompt"] in json.dumps(row)
 
 
 @pytest.mark.long
