@@ -318,7 +318,8 @@ def test_processes_and_threads_that_save_at_once_lose_no_choice(root, on_store, 
     assert [saver.returncode for saver in savers] == [0, 0]
     assert manual(place) == dict.fromkeys(ids(clips), "drop")
     assert clips.dataset.storage.list("decisions") == ["default.parquet", "default.yaml"]
-    assert clips.dataset.storage.list("") == ["job.yaml"]
+    of_migrations = [".inputs.json", ".uncompared-inputs.json", "format.json"]
+    assert clips.dataset.storage.list("") == [*of_migrations, "job.yaml"]
 
 
 def test_a_loop_may_correct_its_clips_but_not_outlast_their_files(root, monkeypatch):
