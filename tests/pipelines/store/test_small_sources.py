@@ -122,7 +122,7 @@ def test_what_an_earlier_release_stored_is_moved_only_for_a_new_neighbour(
         patch.setattr(small_sources, "SMALL", 0)
         dataset = add(tmp_path, range(40))
     before = files(tmp_path)
-    assert len(before) == 42
+    assert len(before) == 43  # a tar for each video, the two tables, and clip-digests.txt
     compact(dataset)
     assert files(tmp_path) == before
     add(tmp_path, [40])
