@@ -119,6 +119,20 @@ class LearnedInputScale(nn.Module):
         return self.out(nn.functional.silu(self.hidden(c_noise))).tanh().exp()[..., 0].to(sigma)
 
 
+def fold_input_scale(conv_in: nn.Conv2d, scale: LearnedInputScale, noisy_channels: int) -> None:
+    """Multiply a learned constant c_in factor into the first convolution, so that software without the option (the
+    diffusers pipeline) computes the same. Only the noisy channels are scaled; concatenated conditioning is not.
+
+    Raises:
+        ValueError: the factor depends on sigma, so no weight can hold it.
+    """
+    if scale.kind != "scale":
+        raise ValueError("a learned c_in that is a function of sigma cannot be folded into the weights")
+    with torch.no_grad():
+        conv_in.weight[:, :noisy_channels] *= scale.log_scale.exp().to(conv_in.weight)
+        scale.log_scale.zero_()
+
+
 class Denoiser(nn.Module):
     """D_theta of equation (3): a network, its preconditioning, and optionally a learned c_in.
 

@@ -14,6 +14,7 @@ from model.diffusion.preconditioning import (
     EDMPreconditioning,
     EpsPreconditioning,
     LearnedInputScale,
+    fold_input_scale,
 )
 from model.diffusion.samplers import karras_sigmas
 
@@ -191,6 +192,21 @@ def test_learned_c_in_starts_as_published_and_learns(kind):
     Denoiser(network, input_scale=scale)(x, SIGMAS, conditioning(7))
     expected = (factor / (SIGMAS**2 + 1).sqrt()).view(-1, 1, 1, 1, 1) * x
     torch.testing.assert_close(network.seen["sample"], expected, rtol=1e-12, atol=0)
+
+
+def test_learned_constant_folds_into_the_first_convolution():
+    network = SmallNetwork(3, 3)
+    scale = LearnedInputScale("scale").double()
+    with torch.no_grad():
+        scale.log_scale.fill_(0.4)
+    extra = torch.randn(1, 2, 3, 8, 8, dtype=torch.float64)
+    x = torch.randn(1, 2, 3, 8, 8, dtype=torch.float64)
+    before = Denoiser(network, input_scale=scale)(x, SIGMAS[3:4], conditioning(1, extra))
+    fold_input_scale(network.conv_in, scale, 3)
+    after = Denoiser(network)(x, SIGMAS[3:4], conditioning(1, extra))
+    torch.testing.assert_close(before, after, rtol=1e-12, atol=1e-14)
+    with pytest.raises(ValueError, match="function of sigma"):
+        fold_input_scale(network.conv_in, LearnedInputScale("function"), 3)
 
 
 def test_sd21_preconditioning_denoises_with_a_perfect_noise_prediction():
