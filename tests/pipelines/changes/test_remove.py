@@ -12,6 +12,8 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
+from curation.dataset.made_from import OF_SHARDS, why_export_is_stale
+from curation.dataset.versions import Versions
 from curation.errors import CannotDecode
 from curation.storage.storage import Storage
 from model.data.shards import find_shards, open_shard, read_member, reindex
@@ -119,23 +121,29 @@ def test_no_file_holds_a_removed_video_and_the_other_clips_are_unchanged(out):
     assert json.loads((out / "statistics/default.json").read_text())["funnel"]["unaccounted_s"] == pytest.approx(0)
 
 
+def current_content(dataset):
+    """The record of the shards must be current, but is not compared: it hashes the size of removed.jsonl."""
+    assert not why_export_is_stale(Versions(dataset.storage, "default"))
+    return {name: data for name, data in content(dataset).items() if name != f"shards/default/{OF_SHARDS}"}
+
+
 @pytest.mark.long
 def test_curate_adds_it_neither_again_nor_under_another_name_until_its_line_is_deleted(original, tmp_path):
     videos, out = Path(shutil.copytree(original / "videos", tmp_path / "videos")), tmp_path / "out"
-    whole = content(curated(videos, out))
+    whole = current_content(curated(videos, out))
     needles = traces(out)
     clipmill.remove(out, videos / "upload.mp4")
     assert len(curated(videos, out).clips()) == 4
     (videos / "takedown.mp4").rename(videos / "renamed.mp4")
-    without = content(curated(videos, out))
+    without = current_content(curated(videos, out))
     assert files_with(out, [*needles, b"renamed"]) == {"removed.jsonl"}
-    assert without == content(curated(videos / "[ac].mp4", tmp_path / "never"))
+    assert without == current_content(curated(videos / "[ac].mp4", tmp_path / "never"))
     (videos / "renamed.mp4").rename(videos / "takedown.mp4")
     (out / "removed.jsonl").write_text("{")
     with pytest.raises(clipmill.Refused, match=r"removed\.jsonl: line 1 is damaged"):
         curated(videos, out)
     (out / "removed.jsonl").write_text("")
-    assert content(curated(videos, out)) == whole
+    assert current_content(curated(videos, out)) == whole
 
 
 @pytest.mark.long
