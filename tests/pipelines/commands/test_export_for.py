@@ -126,7 +126,7 @@ def test_an_export_to_an_object_store_is_written_and_updated_there(
     assert json.loads(store.read("dataset.json"))["datasets"][0]["data_root"] == "set"
     store.write(f"64x32x45/{store.list('64x32x45')[1]}", b"my own words")
     assert "5 clips written, 5 removed, 1 caption left" in export(root, "finetrainers", store.root, "--frames", "33")
-    assert b"my own words" in store.read("metadata.csv")
+    assert b"my own words" in store.read("metadata.jsonl")  # the other captions begin like formulas
     assert not store.list("128x64x45")
     store.fs.get(store.path(), "set", recursive=True)
     assert "0 clips written, 5 were there" in export(root, "finetrainers", "set", "--frames", "33")
