@@ -48,7 +48,7 @@ def protocol_at(address: str) -> Literal["http", "grpc"] | None:
         with socket.create_connection((parts.hostname, parts.port), timeout=_TIMEOUT_S) as connection:
             connection.sendall(b"HEAD / HTTP/1.0\r\n\r\n")
             answer = connection.recv(1024)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if answer.startswith(b"HTTP/"):
         return "http"

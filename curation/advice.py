@@ -16,7 +16,7 @@ class Advised(str):
     advice: str
     remedy: Remedy
 
-    def __new__(cls, fact: str, advice: str, remedy: Remedy) -> "Advised":
+    def __new__(cls, fact: str, advice: str, remedy: Remedy) -> Advised:
         text = super().__new__(cls, without_secrets(fact + advice))  # `public` passes over subclasses of str
         text.fact, text.advice, text.remedy = without_secrets(fact), advice, remedy
         return text

@@ -1,7 +1,5 @@
 """The NVIDIA GPUs of this machine: how much memory each has, and whether torch can use them."""
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

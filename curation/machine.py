@@ -51,7 +51,7 @@ def free_memory() -> int:
     try:
         with open("/proc/meminfo") as file:
             free = next(int(line.split()[1]) * 1024 for line in file if line.startswith("MemAvailable"))
-    except (OSError, StopIteration):
+    except OSError, StopIteration:
         pages = "SC_AVPHYS_PAGES" if "SC_AVPHYS_PAGES" in os.sysconf_names else "SC_PHYS_PAGES"  # macOS has no count
         free = os.sysconf("SC_PAGE_SIZE") * os.sysconf(pages)
     return min([free, *(max(0, group.limit - group.used) for group in memory_limits())])

@@ -67,7 +67,7 @@ def _validate(kind: type, fields: dict[str, Any], where: object) -> Any:
 
 
 @cache
-def _adapter(kind: type) -> "TypeAdapter[Any]":
+def _adapter(kind: type) -> TypeAdapter[Any]:
     from pydantic import TypeAdapter
 
     return TypeAdapter(kind)

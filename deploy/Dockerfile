@@ -2,7 +2,7 @@
 #
 #   docker build -f deploy/Dockerfile -t clipmill:cpu .
 #   docker run --rm -v "$PWD:/work" clipmill:cpu curate videos -o clips
-FROM python:3.11-slim-bookworm
+FROM python:3.14-slim-bookworm
 
 ARG FIND_LINKS=""
 ARG UV_EXTRA_INDEX_URL=""

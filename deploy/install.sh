@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs clipmill into a virtual environment of its own: deploy/install.sh FOLDER [cpu|gpu]
 #
-# The Dockerfiles run this, and so can anybody without a container engine. It needs python3 (3.11 or newer) with venv.
+# The Dockerfiles run this, and so can anybody without a container engine. It needs python3 (3.14) with venv.
 # Both kinds install the versions that the tests run with, so that CPU and GPU nodes can join one Ray cluster.
 # TORCH_BACKEND (cpu, cu126, ...) chooses a build of torch from PyTorch's index; FIND_LINKS names a folder of wheels.
 set -eu

@@ -1,7 +1,5 @@
 """The device that the model runs on: a GPU where there is one, and never silently the CPU instead of it."""
 
-from __future__ import annotations
-
 import warnings
 
 import click

@@ -1,7 +1,5 @@
 """Training, sampling and the loader from Python. `clipmill` offers these; see docs/reference/training-python.md."""
 
-from __future__ import annotations
-
 import json
 import logging
 import math

@@ -68,7 +68,7 @@ class Isolated:
             if child.connection.poll(limit_s):
                 return child.connection.recv()
             problem = failure("timeout", f"no result after {limit_s:g} s")
-        except (EOFError, OSError):
+        except EOFError, OSError:
             problem = failure("crashed", f"the scorer's process ended with exit code {child.end()}")
         child.end()
         self._child = None

@@ -134,7 +134,7 @@ class Child:
         return code
 
 
-_parent: "Connection[Any, Any] | None" = None
+_parent: Connection[Any, Any] | None = None
 
 
 def answer_early(answer: Any) -> None:
@@ -171,7 +171,7 @@ def main() -> None:
             parent.send(answer)
 
 
-def _listen(parent: "Connection[Any, Any]", told: "queue.SimpleQueue[Any]") -> None:
+def _listen(parent: Connection[Any, Any], told: queue.SimpleQueue[Any]) -> None:
     """End this process with its parent, whatever it is doing: a run that follows must find nobody at work."""
     try:
         while True:

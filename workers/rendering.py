@@ -42,7 +42,7 @@ def _rendered_in_child(stored: Sequence[bytes], delivery: Delivery, limits: watc
         process = (_take_idle(limits) if attempt == 0 else None) or _Process(limits)
         try:
             answer = process.render(stored, delivery)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             failure = process.why_ended()
             if failure.reason == "timeout":
                 break
@@ -76,7 +76,7 @@ class _Process:
         self._child = Child(_Renderer, (limits, self._name))
         try:
             problem = self._child.connection.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             problem = f"exit code {self._child.end()} {self._child.last_words}"
         if problem:
             self.end()

@@ -123,7 +123,7 @@ def each(
     number: int | None = None,
     writes_to: Storage | None = None,
     memory_bytes: int = 0,
-) -> Generator[_T, None, None]:
+) -> Generator[_T]:
     """`function(*call)` for every call, in order. Only a few calls are taken ahead. Raises what the function raises.
 
     Args:
@@ -152,7 +152,7 @@ def each(
         yield from in_threads(local or function, chain(first, calls), local_threads)
 
 
-def in_threads(function: Callable[..., _T], calls: Iterable[tuple[Any, ...]], number: int) -> Generator[_T, None, None]:
+def in_threads(function: Callable[..., _T], calls: Iterable[tuple[Any, ...]], number: int) -> Generator[_T]:
     """`each` in so many threads of this process."""
     if number <= 1:
         yield from (function(*call) for call in calls)
@@ -235,7 +235,7 @@ class _RayTasks:
         self._seconds: deque[float] = deque(maxlen=_USUAL)
         self._fastest_s: dict[str, float] = {}  # by node
 
-    def results(self, calls: Iterator[tuple[Any, ...]]) -> Generator[Any, None, None]:
+    def results(self, calls: Iterator[tuple[Any, ...]]) -> Generator[Any]:
         import ray
         from ray.exceptions import ObjectLostError, RayError
 

@@ -15,7 +15,7 @@ jobs:
   build:
     runs-on: ubuntu-latest
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5

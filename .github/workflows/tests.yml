@@ -27,7 +27,7 @@ jobs:
     runs-on: ubuntu-latest
     # As root on Debian, `make` installs the system packages itself.
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --init --shm-size 4g
     timeout-minutes: 60
     strategy:
@@ -47,7 +47,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -68,7 +68,7 @@ jobs:
     runs-on: ubuntu-latest
     # The tests of lost nodes make network namespaces.
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --init --shm-size 4g --privileged
     timeout-minutes: 360
     strategy:

@@ -26,7 +26,7 @@ class ClipSpan:
     def frames(self) -> int:
         return self.end_frame - self.start_frame
 
-    def exact(self, info: "VideoInfo") -> "ClipSpan":
+    def exact(self, info: VideoInfo) -> ClipSpan:
         """Return the same frames in the pts of `info.exact`."""
         if (exact := info.exact) is info:
             return self
@@ -36,7 +36,7 @@ class ClipSpan:
             end_pts -= exact.gaps[self.end_frame - 1]
         return replace(self, start_pts=int(exact.pts[self.start_frame]), end_pts=int(end_pts))
 
-    def seconds(self, info: "VideoInfo") -> float:
+    def seconds(self, info: VideoInfo) -> float:
         """Return its duration, which does not depend on the video's container."""
         exact = self.exact(info)
         return (exact.end_pts - exact.start_pts) * float(info.exact.time_base)

@@ -83,18 +83,18 @@ class Box(NamedTuple):
     def size(self) -> Size:
         return self.width, self.height
 
-    def even(self) -> "Box":
+    def even(self) -> Box:
         """Without a last odd column and row, which 4:2:0 cannot hold."""
         return Box(self.left, self.top, self.width // 2 * 2, self.height // 2 * 2)
 
-    def for_header(self) -> "Box":
+    def for_header(self) -> Box:
         """Return the largest box inside this one whose left edge decoders take from a header."""
         if self.left == 0:
             return self
         columns, rows = -self.left % _HEADER_LEFT_PX, -self.top % _HEADER_TOP_PX
         return Box(self.left + columns, self.top + rows, self.width - columns, self.height - rows)
 
-    def middle(self, shape: Size) -> "Box":
+    def middle(self, shape: Size) -> Box:
         """The largest even box in the middle of this one that has the aspect ratio of `shape`."""
         scale = min(self.width / shape[0], self.height / shape[1])
         width = 2 * max(2, min(self.width // 2, round(scale * shape[0] / 2)))

@@ -53,7 +53,7 @@ def parse_mask(value: Any) -> Mask:
     """The mask from its form in JSON: a list of objects with the keys of `MaskBox`, or null. Raises ValueError."""
     try:
         boxes = tuple(MaskBox._make(float(box[name]) for name in MaskBox._fields) for box in value or ())
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         keys = ", ".join(MaskBox._fields)
         raise ValueError(f"`{MASK}` must be a list of objects with {keys}, not {value!r:.80}") from None
     for box in boxes:

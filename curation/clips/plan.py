@@ -66,7 +66,7 @@ class Plan:
 
 def plan(
     info: VideoInfo,
-    cuts: "Sequence[Cut]",
+    cuts: Sequence[Cut],
     *,
     mode: Mode = "smart",
     min_s: float = 2.0,
@@ -131,7 +131,7 @@ def plan(
     )
 
 
-def _as_stored(info: VideoInfo, cuts: "Sequence[Cut]") -> "Sequence[Cut]":
+def _as_stored(info: VideoInfo, cuts: Sequence[Cut]) -> Sequence[Cut]:
     """The cuts between packets: of telecined film, the last frame of a shot may hold a field of the next one."""
     found = cadence(info)
     if found is None:
@@ -336,7 +336,7 @@ def _idr_frames(info: VideoInfo) -> np.ndarray:
                     number = number_of.get(at) if at is not None else None
                     if number is not None and nal_units.is_idr(nal_units.split(bytes(packet), size)):
                         found.append(number)
-        except (av.error.FFmpegError, ValueError):
+        except av.error.FFmpegError, ValueError:
             pass  # a broken header or tail; the clips that need it fail later, by name
     return np.array(sorted(found), dtype=np.int64)
 

@@ -43,7 +43,7 @@ class Quantizers(NamedTuple):
         return self.finest
 
 
-def bits_per_pixel(info: "VideoInfo") -> float | None:
+def bits_per_pixel(info: VideoInfo) -> float | None:
     """Return the mean of a whole video, in bits of H.264; None if its format changes."""
     if info.format_runs:
         return None
@@ -63,7 +63,7 @@ def coarsest_qp(source_bits_per_pixel: float | None, width: int, height: int, ra
     return None
 
 
-def coarsest_qp_of(info: "VideoInfo") -> int | None:
+def coarsest_qp_of(info: VideoInfo) -> int | None:
     """Return `coarsest_qp` of a source video."""
     return coarsest_qp(bits_per_pixel(info), *info.display_size, float(info.nominal_rate))
 

@@ -241,7 +241,7 @@ def _cropped(data: bytes, info: VideoInfo, box: Box) -> bytes | None:
         for whole, part in zip_longest(_keyframe_lumas(data), _keyframe_lumas(made)):
             if whole is None or not np.array_equal(box.cut(whole, (info.width, info.height)), part):
                 return None
-    except (av.FFmpegError, ValueError):  # the filter is stricter than a decoder
+    except av.FFmpegError, ValueError:  # the filter is stricter than a decoder
         return None
     return made
 

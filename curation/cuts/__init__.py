@@ -11,7 +11,7 @@ DETECTORS = ("cascade", "paper", "transnetv2", "adaptive", "content", "off")
 _CASCADE_VERSION = 8  # of the code around its networks
 
 
-def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float] | None = None) -> "CutDetector":
+def detector(name: str, min_confidence: float = 0.5, thresholds: Sequence[float] | None = None) -> CutDetector:
     """The detector called `name`. Raises ValueError naming the known ones.
 
     Its cuts are at least so probable; `paper`, `adaptive` and `content` say only yes or no, and ignore it.

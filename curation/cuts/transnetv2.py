@@ -81,7 +81,7 @@ class TransNetV2(nn.Module):
         return self.centre(hidden)[..., 0], self.inside(hidden)[..., 0]
 
     @classmethod
-    def load(cls) -> "TransNetV2":
+    def load(cls) -> TransNetV2:
         """The published network. Raises WeightsUnavailable when its file cannot be downloaded or is altered."""
         published = _state_dict()
         state = {}

@@ -44,7 +44,7 @@ def check_version(metadata: dict[bytes, bytes] | None, where: str) -> None:
 
 
 @contextmanager
-def open_columns(storage: Storage, name: str, *, download: bool = False) -> Iterator["ColumnReader"]:
+def open_columns(storage: Storage, name: str, *, download: bool = False) -> Iterator[ColumnReader]:
     """A file of a dataset. Of a large one, only the columns that are read are fetched: embeddings are most bytes.
 
     With `download` it is fetched in one request, which is faster for a small file or for most of its columns.

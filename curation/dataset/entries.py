@@ -42,7 +42,7 @@ class Given:
     """What is needed to read it: `offset` and `size` in a tar, `fps` of a folder of frames, `opt_out.SKIP`."""
 
     @classmethod
-    def loads(cls, text: str | None) -> "Given":
+    def loads(cls, text: str | None) -> Given:
         """From JSON with the keys `types`, `parts`, the job's `place`, and for columns with a decimal comma `commas`.
 
         Each part has some of `place` and the keys that `values_by_span` reads.
@@ -57,7 +57,7 @@ class Given:
             entries, types, {key: value for each in (data, *parts) for key, value in each.get("place", {}).items()}
         )
 
-    def with_defaults(self, cells: Mapping[str, Any]) -> "Given":
+    def with_defaults(self, cells: Mapping[str, Any]) -> Given:
         """With a web page's metadata as text, in the columns that the list leaves empty, and without passwords."""
         cells = {name.replace("description", "source_description"): cells[name] for name in cells}  # a reserved name
         texts = {

@@ -126,7 +126,7 @@ def _rows_by_clip(storage: Storage, stem: str) -> dict[str, _Row]:
     """Return a shard's index, or nothing if that is missing or damaged."""
     try:
         return {row["clip_id"]: row for row in pq.read_table(arrow_file(storage.read(stem + INDEX))).to_pylist()}
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
 
 

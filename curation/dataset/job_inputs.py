@@ -44,7 +44,7 @@ class JobInputs:
     folders: tuple[str, ...] = ()
     columns: tuple[str, ...] = ()
 
-    def __or__(self, other: "JobInputs") -> "JobInputs":
+    def __or__(self, other: JobInputs) -> JobInputs:
         folders, columns = {*self.folders, *other.folders}, {*self.columns, *other.columns}
         return JobInputs(tuple(sorted(folders)), tuple(sorted(columns)))
 

@@ -93,7 +93,7 @@ def _has_only_notes(dataset: Storage, change: str) -> bool:
     data = arrow_file(dataset.read(f"edits/{change}"))
     try:
         fields = pq.ParquetFile(data).read(["field"], use_threads=False)["field"].unique().to_pylist()
-    except (ValueError, OSError, KeyError):  # whoever opens the dataset names the damage
+    except ValueError, OSError, KeyError:  # whoever opens the dataset names the damage
         return False
     return all(field.startswith(_NOTES) for field in fields)
 

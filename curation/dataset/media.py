@@ -98,7 +98,7 @@ class Media:
             found |= {f"{key}/{name}": size for name, size in part.sizes().items()}
         return found
 
-    def _open_parts(self) -> dict[str, "Media"]:
+    def _open_parts(self) -> dict[str, Media]:
         merged = read_parts(self._storage)
         try:
             parts = merged.parts if merged else ()

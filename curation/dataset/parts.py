@@ -29,7 +29,7 @@ class Part:
     models: dict[str, list[str]] = field(default_factory=dict)
 
     @classmethod
-    def at(cls, key: str, part: Storage, merged: Storage) -> "Part":
+    def at(cls, key: str, part: Storage, merged: Storage) -> Part:
         uri = canonical_uri(part)
         if not (part.is_local and merged.is_local):
             return cls(key, uri)
@@ -70,7 +70,7 @@ def read_parts(storage: Storage) -> Parts | None:
         fields = parse_record(dict, storage.read(NAME), storage.url(NAME))
         required = {"parts": None, "copied": None}  # with their defaults, an emptied file would pass
         return parse_record(Parts, required | fields, storage.url(NAME))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except DamagedRecord:
         raise OSError(f"{storage.url(NAME)} is damaged; restore it, or merge the parts into a new folder") from None

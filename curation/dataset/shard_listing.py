@@ -56,7 +56,7 @@ def read_listing(storage: Storage, folder: str) -> Listing:
     for splits in (("",), SPLITS):
         try:
             return {split: read_index(storage, inside(folder, split, FILE)) for split in splits}
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
     return {}
 
@@ -72,7 +72,7 @@ def read_index(storage: Storage, name: str) -> dict[str, Any]:
     try:
         index = parse_record(dict, storage.read(name), storage.url(name))
         index["shardlist"] = list(index["shardlist"])
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise VersionError(f"{storage.url(name)} is damaged; restore it, or delete its folder") from None
     return index
 

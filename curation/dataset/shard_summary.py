@@ -72,7 +72,7 @@ class Block:
     groups: dict[str, Coded]
     motion: np.ndarray
 
-    def only(self, chosen: np.ndarray) -> "Block":
+    def only(self, chosen: np.ndarray) -> Block:
         """The shards where `chosen` is true."""
         if chosen.all():
             return self

@@ -89,7 +89,7 @@ class Versions:
         self.export, self.pool = f"shards/{name}", f"{FOLDER}/{name}/{_POOL}"
 
     @classmethod
-    def all_of(cls, storage: Storage) -> list["Versions"]:
+    def all_of(cls, storage: Storage) -> list[Versions]:
         """Return those of every export, also of one whose `shards/NAME` was deleted."""
         return [cls(storage, name) for name in sorted({*storage.folders("shards"), *storage.folders(FOLDER)})]
 
@@ -130,7 +130,7 @@ class Versions:
         try:
             listing = read_listing(self.storage, self.export)
             add_version(self.storage, self.export, listing)
-        except (VersionError, FileNotFoundError, KeyError):  # it is not as an export left it
+        except VersionError, FileNotFoundError, KeyError:  # it is not as an export left it
             return {}
         for split, index in listing.items():
             for entry in index["shardlist"]:

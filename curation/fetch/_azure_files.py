@@ -27,7 +27,7 @@ class AzureFiles(fsspec.get_filesystem_class("abfs")):  # type: ignore[misc]
         self._url_account = url_account
 
     @classmethod
-    def at(cls, url: str, account: str | None) -> tuple["AzureFiles", str]:
+    def at(cls, url: str, account: str | None) -> tuple[AzureFiles, str]:
         """Return the file system of a URL, and the path in it."""
         return cls(account, **cls._get_kwargs_from_urls(url)), cls._strip_protocol(url)
 

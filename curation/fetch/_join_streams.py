@@ -26,7 +26,7 @@ def joined_runs(runs: Sequence[Sequence[str]], stem: str) -> str:
     """As `joined`, for several sets of parts with their own timestamps. Each starts where the video before it ends."""
     try:
         return _write(runs, f"{stem}.mp4")  # it keeps exact timestamps, where Matroska rounds to milliseconds
-    except (ValueError, av.FFmpegError):  # a codec that MP4 does not hold, such as VP8
+    except ValueError, av.FFmpegError:  # a codec that MP4 does not hold, such as VP8
         return _write(runs, f"{stem}.mkv")
 
 

@@ -24,7 +24,7 @@ class S3Files(S3FileSystem):  # type: ignore[misc]
         self._whole = {"max_concurrency": 1} if asks_for_size else {}
 
     @classmethod
-    def like(cls, plain: S3FileSystem) -> "S3Files":
+    def like(cls, plain: S3FileSystem) -> S3Files:
         """Return the one that belongs to an instance of s3fs. It lasts as long as that one is in fsspec's cache."""
         if not hasattr(plain, "for_clipmill"):
             plain.for_clipmill = cls(**plain.storage_options)

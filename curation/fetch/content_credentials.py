@@ -137,7 +137,7 @@ def _read_note(data: bytes) -> Declarations:
         note = json.loads(data)
         opt_outs = filter(_DIRECTIVE.fullmatch, note["opt_outs"].split(", "))
         return Declarations(combined_types(note["source_type"]), frozenset(opt_outs))
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         return Declarations(_UNREADABLE)
 
 
@@ -151,7 +151,7 @@ def _read_manifest(file: BinaryIO, media_type: str, *, is_certain: bool = False)
                 objects = list(_objects_in(json.loads(reader.json())))
         except c2pa.C2paError.ManifestNotFound:
             return Declarations(_UNREADABLE if is_certain else NO_MANIFEST)
-        except (c2pa.C2paError, OSError, ValueError, RecursionError):
+        except c2pa.C2paError, OSError, ValueError, RecursionError:
             return Declarations(_UNREADABLE if is_certain else UNKNOWN)
     types, opt_outs = set[str](), set[str]()
     for each in objects:

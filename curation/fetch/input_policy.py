@@ -50,7 +50,7 @@ class InputPolicy:
     writable: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, roots: Sequence[str], web: bool = False, pages: bool = False) -> "InputPolicy":
+    def of(cls, roots: Sequence[str], web: bool = False, pages: bool = False) -> InputPolicy:
         """The policy of a configuration: relative folders are made absolute."""
         return cls(tuple(root.rstrip("/") if "://" in root else os.path.realpath(root) for root in roots), web, pages)
 
@@ -194,7 +194,7 @@ async def _guarded_client(**options: Any) -> Any:
 def _addresses(host: str) -> list[Any]:
     try:
         return list(socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
 
 
@@ -233,5 +233,5 @@ def check_weight_files(place: str, policy: InputPolicy) -> None:
 def _indexed_files(index: Path) -> set[Path]:
     try:
         return {index.parent / name for name in json.loads(index.read_bytes())["weight_map"].values()}
-    except (OSError, ValueError, KeyError, TypeError, AttributeError):  # loading the model says what is wrong
+    except OSError, ValueError, KeyError, TypeError, AttributeError:  # loading the model says what is wrong
         return set()

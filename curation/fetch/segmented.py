@@ -73,7 +73,7 @@ def read_playlist(path: str) -> Renditions:
     """No renditions for a file that is no stream's playlist. Raises OSError, Forbidden."""
     try:
         return _dash(path) if path.lower().endswith(".mpd") else _hls(path)
-    except (ValueError, ElementTree.ParseError, LookupError, OverflowError):
+    except ValueError, ElementTree.ParseError, LookupError, OverflowError:
         return Renditions()
 
 

@@ -87,7 +87,7 @@ def shown(value: Any) -> str:
         return str(value)
     try:
         text = yaml.safe_dump(value, default_flow_style=True, sort_keys=False, allow_unicode=True, width=10**6)
-    except (yaml.YAMLError, ValueError):  # no data of a file, or a number of thousands of digits
+    except yaml.YAMLError, ValueError:  # no data of a file, or a number of thousands of digits
         return "this value"
     return text.removesuffix("\n").removesuffix("\n...")
 

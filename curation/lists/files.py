@@ -62,7 +62,7 @@ def open_list(
             raise ListError(f"{name}: {error}") from None
 
 
-def _check_whole(file: "Limited") -> None:
+def _check_whole(file: Limited) -> None:
     """Meet the limits at the speed of decompression, which is many times that of parsing."""
     while file.read(1 << 20):
         pass

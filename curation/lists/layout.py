@@ -112,7 +112,7 @@ class Video:
     fields: tuple[tuple[str, str], ...] = ()  # as the template writes it, and as the list does
 
     @classmethod
-    def of(cls, header: Sequence[str], options: Choices) -> "Video":
+    def of(cls, header: Sequence[str], options: Choices) -> Video:
         """Raises ValueError."""
         template = options.path
         if not template:

@@ -61,7 +61,7 @@ class _Boxes(NamedTuple):
     probability: np.ndarray
 
     @classmethod
-    def of(cls, clips: pa.Table) -> "_Boxes":
+    def of(cls, clips: pa.Table) -> _Boxes:
         lists = clips[OVERLAY_BOXES].combine_chunks()
         if lists.null_count == len(lists) or not len(boxes := pc.list_flatten(lists)):
             return cls(np.zeros(0, np.int64), np.zeros((4, 0)), np.zeros(0))

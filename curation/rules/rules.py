@@ -149,7 +149,7 @@ class Rules:
 
     rules: tuple[Rule, ...] = ()
     crop: bool = False  # `crop: auto`
-    among: "Rules | None" = None  # percentages are of the clips that these keep; None: of all clips
+    among: Rules | None = None  # percentages are of the clips that these keep; None: of all clips
 
     def __post_init__(self) -> None:
         if self.crop and not any(rule.score == "crop_loss" for rule in self.rules):
@@ -171,11 +171,11 @@ class Rules:
         own = {rule.score for rule in self.rules}
         return own | self.among.scores if self.among else own
 
-    def filters(self) -> "Rules":
+    def filters(self) -> Rules:
         """Return the rules without manual choices, balancing and the split."""
         return replace(self, rules=tuple(rule for rule in self.rules if rule.score not in NO_FILTERS))
 
-    def among_for(self, score: str) -> "Rules | None":
+    def among_for(self, score: str) -> Rules | None:
         """Return the rules that keep the clips among which a percentage of this score is taken; None for all clips.
 
         One that is inherited, or replaces an inherited one, is taken among the same clips as in the extended rules.

@@ -140,7 +140,7 @@ class SampleOrder:
         folder.write(ORDER, json.dumps(asdict(self), indent=1).encode())
 
     @classmethod
-    def read(cls, folder: Storage) -> "SampleOrder":
+    def read(cls, folder: Storage) -> SampleOrder:
         """Raises OSError."""
         return parse_record(cls, folder.read(ORDER), folder.url(ORDER))
 

@@ -60,7 +60,7 @@ def read_record(path: Path) -> ModelRecord | None:
     with file.open("rb") as opened:
         try:
             text = _read_header(opened)[_METADATA][_KEY]
-        except (ValueError, KeyError, TypeError, RecursionError):  # whoever reads its weights says if it is damaged
+        except ValueError, KeyError, TypeError, RecursionError:  # whoever reads its weights says if it is damaged
             return None
     return parse_record(ModelRecord, str(text), f"the record in {file}")
 

@@ -101,7 +101,7 @@ class ClipFrames:
     row: Mapping[str, Any]
     data: bytes | memoryview
     lines: tuple[Luma, Luma] | None = None
-    layout: "SourceLayout | None" = None
+    layout: SourceLayout | None = None
     candidates: Sequence[Cut] | None = None
     job_findings: Mapping[str, Any] = field(default_factory=dict)
     min_s: float = 0.0
@@ -160,7 +160,7 @@ class ClipFrames:
         """Return `picture` of (..., H, W) images of the whole frame at any size, rounded inward."""
         return part_of(images, self.picture, self.sampled.shape[1:])
 
-    def in_clean_range(self, row: Mapping[str, Any]) -> "ClipFrames":
+    def in_clean_range(self, row: Mapping[str, Any]) -> ClipFrames:
         """Return the frames in the clean range of this row. They keep their numbers, and the clip's bars."""
         trim, numbers = clean_range(row), self.timing.numbers
         if trim is None:

@@ -22,7 +22,6 @@ from curation.errors import CannotScore
 from curation.scorers.base import FrameModel
 from curation.scoring.batching import Batches
 from curation.scoring.column import Column, Words
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import OPEN_NSFW, WeightsUnavailable
 
 _RESIZE_PX, _CROP_PX = 256, 224
@@ -90,7 +89,6 @@ class _Classifier:
     frame_short_side_px = _RESIZE_PX
 
     def __init__(self, *, weights: Sequence[Path], name: str, device: str = "cpu", batch: int = 16) -> None:
-        ensure_torchvision()
         from transformers import AutoImageProcessor, AutoModelForImageClassification
 
         self.name, self._batches = name, Batches(batch, name)

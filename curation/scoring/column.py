@@ -89,15 +89,15 @@ class Column:
         """The field that records its crop; None for a column that does not depend on one."""
         return self.column + SCORED_ON if self._records_crop else None
 
-    def recording_crop(self) -> "Column":
+    def recording_crop(self) -> Column:
         """The same column with the field `scored_on`."""
         return replace(self, _records_crop=True)
 
-    def needing(self, inputs: tuple[str, ...]) -> "Column":
+    def needing(self, inputs: tuple[str, ...]) -> Column:
         """The same column, whose stored field names the columns that it is computed from."""
         return replace(self, _needs=inputs)
 
-    def storing_words(self) -> "Column":
+    def storing_words(self) -> Column:
         """The same column, whose stored field has its words: a user's scorer is not imported to show its scores."""
         return replace(self, _stores_words=True)
 
@@ -164,7 +164,7 @@ def stored_value(column: Column, value: Any) -> Any:
     dimensions, expected = (0, "a number") if column.kind == "number" else (1, "a list of numbers")
     try:
         array = np.asarray(value.tolist() if hasattr(value, "tolist") else value)  # a tensor may be on a GPU
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise failure("wrong_type", f"expected {expected}, got {got}") from None
     if array.dtype.kind not in "biuf" or array.ndim != dimensions or not array.size:
         raise failure("wrong_type", f"expected {expected}, got {got}{f' of shape {array.shape}' if array.ndim else ''}")

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 class Cropped:
     """The part of a clip that is delivered, with its own `frames` and `small` as in `FinishedClip`."""
 
-    box: "Box"
+    box: Box
     frames: list[np.ndarray] = field(default_factory=list)
     small: tuple[np.ndarray, np.ndarray] | None = None
-    trim: "CleanRange | None" = None
+    trim: CleanRange | None = None
 
     @property
     def scored_on(self) -> str:
@@ -70,5 +70,5 @@ class FinishedClip:
             view.small = view.small if small_frames else None
 
     @property
-    def _views(self) -> "list[FinishedClip | Cropped]":
+    def _views(self) -> list[FinishedClip | Cropped]:
         return [self] if self.cropped is None else [self, self.cropped]

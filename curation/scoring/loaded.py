@@ -58,5 +58,5 @@ def load(task: Task, context: Context, models: dict[str, Any]) -> Loaded:
 def _fitted(field: pa.Field, result: Mapping[str, Any]) -> Any:
     try:
         return pa.scalar(result[field.name], field.type).as_py()
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise failure("wrong_type", f"{field.name} must be {field.type}") from None

@@ -115,11 +115,11 @@ class ClipInput:
     row: Mapping[str, Any]
     luma: LumaFrames | None = field(default=None, repr=False)
     source: Mapping[str, Any] = field(default_factory=dict, repr=False)
-    crop: "Box | None" = None
+    crop: Box | None = None
     audio: NDArray[np.float32] = field(default_factory=lambda: np.zeros((0, 0), np.float32), repr=False)
     sample_rate: int = 0
     channel_layout: str = ""
-    trim: "CleanRange | None" = None
+    trim: CleanRange | None = None
     sampled: Mapping[Frames, tuple[NDArray[np.uint8], NDArray[np.float64]]] = field(default_factory=dict, repr=False)
 
     def sample(self, wanted: Frames, threads: int = 1) -> tuple[NDArray[np.uint8], NDArray[np.float64]]:
@@ -214,11 +214,11 @@ class Scorer:
         """
         raise TypeError(f"{type(self).__name__} has no method score(self, clips)")
 
-    def frames_with_models(self, choices: Mapping[str, "Choice"]) -> Frames | None:
+    def frames_with_models(self, choices: Mapping[str, Choice]) -> Frames | None:
         """`frames` in a job with these models, by role. The job asks before it loads them, to plan its decode."""
         return self.frames
 
-    def load_role(self, choice: "Choice", context: Context) -> Any:
+    def load_role(self, choice: Choice, context: Context) -> Any:
         """Load the model of a `Column.role`. `setup` finds the result in `context.models`."""
         from curation.weights.registry import load
 

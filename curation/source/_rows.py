@@ -35,7 +35,7 @@ class _Clock:
         before, self._lapped = self._lapped, dict(self.seconds)
         return {stage: seconds - before.get(stage, 0.0) for stage, seconds in self.seconds.items()}
 
-    def __call__(self, stage: str) -> "_Clock":
+    def __call__(self, stage: str) -> _Clock:
         self._stage = stage
         return self
 

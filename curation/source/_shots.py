@@ -82,7 +82,7 @@ class _Shots:
         self._is_split = len(ranges) > 1
         self._spread: dict[str, dict[int, np.ndarray]] = {}  # by step: its part of `SourceLuma.spread`
 
-    def detect(self, clock: _Clock) -> Generator[list[str], None, None]:
+    def detect(self, clock: _Clock) -> Generator[list[str]]:
         """Run the missing steps, and yield the names of the finished ones before and after each. Raises Handover."""
         self._share_cadence(clock)
         yield (finished := [name for name in self._ranges if self._is_finished(name)])

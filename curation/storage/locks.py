@@ -194,7 +194,7 @@ def leased(
             elif not is_current():
                 return False
             change()
-        except (Held, Revoked):
+        except Held, Revoked:
             return False
         except OSError as error:
             log.warning("%s: the lease could not be updated (%s); it ends after %g s", home.root, error, SILENT_S)
@@ -280,7 +280,7 @@ def _born(pid: object) -> str | None:
     try:
         boot = _BOOT_ID.read_text().strip()
         return f"{boot} {Path(f'/proc/{pid}/stat').read_text().rpartition(')')[2].split()[19]}"
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return None
 
 

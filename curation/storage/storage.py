@@ -369,7 +369,7 @@ class Storage:
             return list(self._entries(folder))
         try:
             return os.listdir(self.path(folder))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return []
 
     def stamps(self, folder: str) -> dict[str, tuple[Any, ...]]:

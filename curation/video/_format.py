@@ -136,7 +136,7 @@ class FormatChanges:
 
 
 def _fraction(rational: Fraction | None) -> Fraction | None:
-    """Convert PyAV's rational number. For one that is not set, PyAV 18 gives None, and 19 gives zero."""
+    """Convert PyAV's rational number. One that is not set is zero."""
     return Fraction(rational) if rational else None
 
 

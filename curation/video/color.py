@@ -44,15 +44,15 @@ class Color(NamedTuple):
     color_trc: int = UNSPECIFIED
 
     @classmethod
-    def of(cls, tagged: Any) -> "Color":
+    def of(cls, tagged: Any) -> Color:
         """Of a frame or a codec context."""
         return cls(*(int(getattr(tagged, name)) for name in cls._fields))
 
-    def over(self, other: "Color") -> "Color":
+    def over(self, other: Color) -> Color:
         """These tags, and the other's where one is missing. HEVC's decoder drops the container's, for instance."""
         return Color(*(theirs if own == none else own for own, theirs, none in zip(self, other, Color(), strict=True)))
 
-    def assumed(self, width: int, height: int, pixel_format: str) -> "Color":
+    def assumed(self, width: int, height: int, pixel_format: str) -> Color:
         """With what players assume of untagged video: BT.709 for HD (mpv's rule). Any reader takes BT.601 for SD."""
         if not is_yuv(pixel_format) or self.colorspace not in (_RGB, UNSPECIFIED, _RESERVED):
             return self

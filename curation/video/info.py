@@ -90,12 +90,12 @@ class VideoInfo:
         return len(self.pts)
 
     @property
-    def exact(self) -> "VideoInfo":
+    def exact(self) -> VideoInfo:
         """The same frames without the container's rounding. Its pts measure time, but name no packet and no clip."""
         return self._exact or self
 
     @cached_property
-    def _exact(self) -> "VideoInfo | None":
+    def _exact(self) -> VideoInfo | None:
         if self.exact_rate is None:
             return None
         edges, time_base = exact_times(FrameTimes(np.append(self.pts, self.end_pts), self.time_base), self.exact_rate)
@@ -130,12 +130,12 @@ class VideoInfo:
         return sorted({*after_gaps, *self.clock_restarts, *(first for first, _ in self.format_runs[1:])})
 
     @cached_property
-    def _by_format(self) -> "dict[Format, VideoInfo]":
+    def _by_format(self) -> dict[Format, VideoInfo]:
         return {
             each: self if each == self.format_runs[0][1] else _in_format(self, each) for _, each in self.format_runs
         }
 
-    def at_frame(self, frame: int) -> "VideoInfo":
+    def at_frame(self, frame: int) -> VideoInfo:
         """The same video, described by the format of this frame."""
         run = bisect.bisect_right(self.format_runs, frame, key=lambda each: each[0])
         return self._by_format[self.format_runs[run - 1][1]] if run else self

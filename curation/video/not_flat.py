@@ -96,7 +96,7 @@ def layout_of_messages(messages: Mapping[int, bytes]) -> str | None:
         bits.ue()  # frame_packing_arrangement_id
         cancelled = bits.u(1)
         return None if cancelled else _SEI_LAYOUTS.get(bits.u(7))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

@@ -5,7 +5,6 @@ import os
 from fractions import Fraction
 from functools import lru_cache
 from pathlib import Path
-from typing import Any
 
 import av
 from av.video.stream import VideoStream
@@ -26,8 +25,6 @@ _FORMATS = (
 """Kinds of files that are opened, by libav's names: those that hold all that they show. A playlist (hls, concat, dash)
 names other files, which no input policy has seen."""
 _HEADER_ONLY = {"skip_frame": "all", "analyzeduration": "1"}
-_LENIENT_TAGS: dict[str, Any] = {"metadata_errors": "ignore"} if av.__version__.startswith("18.") else {}
-"""PyAV 18 refuses a file with a tag that is not UTF-8. Later versions escape such bytes, and lack the argument."""
 _PLAYLISTS = (b"#EXTM3U", b"ffconcat version", b"<MPD", b"<CompositionPlaylist")  # near a playlist's beginning
 _LFS_POINTER = b"version https://git-lfs"
 _FLV_MAGIC = b"FLV"
@@ -61,7 +58,6 @@ def open_video(
             as_video(absolute) if is_animated_webp(head) else absolute,
             "r",
             options=options | (_deep_probing(head, probe_bytes) if probe_bytes else {}),
-            **_LENIENT_TAGS,
         )
     except FileNotFoundError as error:
         raise CannotDecode("missing", f"{path}: no such file") from error

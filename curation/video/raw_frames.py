@@ -68,6 +68,6 @@ class Filter:
         try:
             while isinstance(made := self._graph.pull(), VideoFrame):
                 out.append(made)
-        except (av.error.BlockingIOError, av.error.EOFError):
+        except av.error.BlockingIOError, av.error.EOFError:
             pass
         return out

@@ -136,7 +136,7 @@ CRAFT = PackagedWeights(
 
 PP_OCR_DETECTOR = PackagedWeights(
     distribution="rapidocr",
-    version="3.10.0",
+    version="3.10.1",
     file="rapidocr/models/PP-OCRv6_det_small.onnx",
     sha256="090f04abcd9d9a7498bc4ebf677e4cb9bdce1fe4197ddb7e529f1ef44e1ff94f",
     size_bytes=9929594,
@@ -145,7 +145,7 @@ PP_OCR_DETECTOR = PackagedWeights(
 
 PP_OCR_RECOGNIZER = PackagedWeights(
     distribution="rapidocr",
-    version="3.10.0",
+    version="3.10.1",
     file="rapidocr/models/PP-OCRv6_rec_small.onnx",
     sha256="6f327246b50388f3c176ae304bd95767ea6dc0c9ae92153ef8cbe210b3c14884",
     size_bytes=21234383,

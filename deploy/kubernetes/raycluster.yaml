@@ -13,7 +13,7 @@ apiVersion: ray.io/v1
 kind: RayCluster
 metadata: { name: clipmill, namespace: clipmill }
 spec:
-  rayVersion: "2.60.0"
+  rayVersion: "2.61.0"
   authOptions: { mode: token, secretName: ray-token }
   enableInTreeAutoscaling: true
   autoscalerOptions:

@@ -27,7 +27,7 @@ spec:
   ttlSecondsAfterFinished: 600
   backoffLimit: 3
   rayClusterSpec:
-    rayVersion: "2.60.0"
+    rayVersion: "2.61.0"
     authOptions: { mode: token, secretName: ray-token }
     enableInTreeAutoscaling: true
     autoscalerOptions:

@@ -28,7 +28,7 @@ spec:
           tokens: /tokens/tokens.json
           running: 2
   rayClusterConfig:
-    rayVersion: "2.60.0"
+    rayVersion: "2.61.0"
     authOptions: { mode: token, secretName: ray-token }
     enableInTreeAutoscaling: true
     autoscalerOptions:

@@ -1,7 +1,5 @@
 """The model's checks of `clipmill doctor`. Each takes a device and the test video, and returns numbers to compare."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

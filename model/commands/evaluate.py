@@ -1,7 +1,5 @@
 """`clipmill evaluate`: measure sampled videos."""
 
-from __future__ import annotations
-
 import json
 import logging
 import shlex

@@ -332,7 +332,7 @@ def shared(function: Callable[..., None]) -> Callable[..., None]:
 
 
 @contextmanager
-def trained(model: Path, loras: Sequence[tuple[str, float]]) -> Iterator["Sampled"]:
+def trained(model: Path, loras: Sequence[tuple[str, float]]) -> Iterator[Sampled]:
     """Provide a model with its LoRAs in place of a run or a checkpoint."""
     from model.training.launch.failures import OWN_ERRORS
     from model.training.tools.trained_models import trained_with_loras

@@ -74,7 +74,7 @@ def _write_pair(folder: Path, order: SampleOrder) -> None:
 class _Videos:
     """Writes the videos of an order. Wan is loaded once for all LoRAs of a stage and for the model without them."""
 
-    def __init__(self, folder: Path, order: SampleOrder, stage: "StageConfig") -> None:
+    def __init__(self, folder: Path, order: SampleOrder, stage: StageConfig) -> None:
         self._folder, self._order, self._stage = folder, order, stage
         self._wan: WanSampler | None = None
         self._begun, self._reported_at = 0, 0.0

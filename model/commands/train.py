@@ -5,8 +5,6 @@ torchrun --nproc-per-node 8 -m model.commands.train RUN.yaml       one process p
 clipmill train RUN.yaml --ray --workers 16                    on a Ray cluster
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

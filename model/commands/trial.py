@@ -6,8 +6,6 @@
 Nobody needs to call it: `model.evaluation.trial` says what a trial is.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """`clipmill world`: render videos that a tiny model can learn, and judge the model that was trained on them."""
 
-from __future__ import annotations
-
 import logging
 import shlex
 from pathlib import Path

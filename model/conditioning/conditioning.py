@@ -66,7 +66,7 @@ class Conditioning:
     concat: Tensor | None = None
     time_context: Tensor | None = None
 
-    def null(self) -> "Conditioning":
+    def null(self) -> Conditioning:
         """The unconditional side of guidance as published: zero tokens and zero channels; the vector is kept."""
         return replace(
             self,
@@ -75,7 +75,7 @@ class Conditioning:
             time_context=None if self.time_context is None else torch.zeros_like(self.time_context),
         )
 
-    def join(self, other: "Conditioning") -> "Conditioning":
+    def join(self, other: Conditioning) -> Conditioning:
         """Both along the batch: one pass of the network instead of two."""
         joined = {}
         for name in (field.name for field in fields(self)):
@@ -85,12 +85,12 @@ class Conditioning:
             joined[name] = None if mine is None else torch.cat([mine, theirs])
         return Conditioning(**joined)
 
-    def to(self, device: torch.device | str) -> "Conditioning":
+    def to(self, device: torch.device | str) -> Conditioning:
         """The same on another device."""
         moved = {field.name: getattr(self, field.name) for field in fields(self)}
         return Conditioning(**{name: None if value is None else value.to(device) for name, value in moved.items()})
 
-    def check(self) -> "Conditioning":
+    def check(self) -> Conditioning:
         """Refuse values that would silently turn the whole video into NaN.
 
         Raises:

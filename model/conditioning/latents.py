@@ -5,8 +5,6 @@ Two conventions of the published models, easy to get wrong:
 - the latents of a conditioning frame are the *mode* of the posterior and are *not* multiplied by it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 

@@ -60,7 +60,7 @@ class MotionBuckets:
         return round(_interpolate(score, self.scores, self.buckets))
 
     @classmethod
-    def of_quantiles(cls, count: int, quantiles: Sequence[float]) -> "MotionBuckets":
+    def of_quantiles(cls, count: int, quantiles: Sequence[float]) -> MotionBuckets:
         """Knots at the equally spaced quantiles of `count` scores: every bucket gets about the same number of clips.
 
         Ties are merged, so a data set with many still clips stays monotone.
@@ -88,7 +88,7 @@ class MotionBuckets:
         }
 
     @classmethod
-    def from_json(cls, data: dict[str, Any]) -> "MotionBuckets":
+    def from_json(cls, data: dict[str, Any]) -> MotionBuckets:
         """The inverse of to_json.
 
         Raises:

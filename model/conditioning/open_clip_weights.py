@@ -40,9 +40,6 @@ def load_tower(folder: Path, tower: Literal["image", "text"], dtype: torch.dtype
     Raises:
         EncoderError: files missing, or keys missing or surplus.
     """
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from open_clip import CLIP
 
     try:

@@ -7,8 +7,6 @@
 `model/network/checkpoints.py` does the same for the UNet, `model/tasks/sgm_checkpoint.py` puts the file together.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any

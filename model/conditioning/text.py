@@ -58,9 +58,6 @@ def split_prompt(prompt: str, context_length: int = 77) -> tuple[str, str]:
 @lru_cache
 def _tokenizer(context_length: int) -> Any:
     """Made once: it unpacks and sorts its vocabulary, 0.2 s."""
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from open_clip.tokenizer import SimpleTokenizer
 
     return SimpleTokenizer(context_length=context_length)

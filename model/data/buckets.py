@@ -4,8 +4,6 @@ A stage may have each of them at several lengths. All samples of a batch have on
 bucket (order.py).
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

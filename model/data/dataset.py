@@ -3,8 +3,6 @@
 Its random choices depend only on the seed and the sample's `ordinal`, its number in the stage: see randomness.py.
 """
 
-from __future__ import annotations
-
 import copy
 import itertools
 import json

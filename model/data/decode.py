@@ -7,8 +7,6 @@ frames at the nearest rate of the range. Only the stretch from the key frame bef
 one is decoded.
 """
 
-from __future__ import annotations
-
 import io
 import struct
 from collections.abc import Iterator

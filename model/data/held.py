@@ -56,13 +56,13 @@ def list_held(folder: str) -> dict[str, HeldShard]:
     versions = Versions(InputStorage(dataset), export)
     try:
         data = versions.storage.read(inside(versions.folder(hold), split, FILE)) if versions.hold(hold) else b""
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         data = b""
     digest = hashlib.sha256(data).digest()
     if _digests.get(folder) != digest:
         try:
             _listed[folder] = _parsed(dataset, export, data, f"{folder}/{FILE}") if data else {}
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise VersionError(f"{folder}/{FILE} is damaged; restore it, or release {hold}") from None
         _digests[folder] = digest
     return _listed[folder]

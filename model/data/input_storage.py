@@ -45,7 +45,7 @@ class InputStorage(Storage):
             return self.request(partial(super().exists, name), name)
         try:
             self.request(self.local(name).stat, name)  # fsspec would answer "no" to an I/O error
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+        except FileNotFoundError, NotADirectoryError, PermissionError:
             return False
         return True
 

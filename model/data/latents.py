@@ -9,8 +9,6 @@ A clip with a mask also has `mask` (T, h, w) bool, true for the latents that the
 A model that encodes its first frame as a video of its own also has those latents, as `condition`.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 import torch

@@ -1,7 +1,5 @@
 """Micro-batches for one rank, in order, whatever the number of decoding processes."""
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import multiprocessing

@@ -9,8 +9,6 @@ Which bucket a step draws from is fixed in cycles: each cycle holds every bucket
 order permuted per cycle. So the number of batches a bucket has given before any step is known at once.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The datasets that shards were exported from, and the clips that `clipmill remove` has taken out of them."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 Finding them needs the index of every shard, so they are not looked for in a single export, which has none.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import zlib
@@ -100,7 +98,7 @@ def _fraction_of(folder: str) -> float:
     try:
         index = parse_record(dict, storage.read("index.json"), storage.url("index.json"))
         return float(index["validation_fraction"])
-    except (FileNotFoundError, KeyError, TypeError, ValueError):
+    except FileNotFoundError, KeyError, TypeError, ValueError:
         return 0.0
 
 

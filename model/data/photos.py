@@ -4,8 +4,6 @@ Its URL ends with a slash, which no tar's does. Its index is made from the photo
 holds the captions. Nothing is written into the folder.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import zlib
@@ -88,7 +86,7 @@ def _row_or_fault(folder: InputStorage, caption_files: dict[str, str], name: str
         caption = _caption(folder, caption_file) if caption_file else ""
         width, height = _upright_size(folder.url(name))
         size = folder.size(name)
-    except (FileNotFoundError, IsADirectoryError):
+    except FileNotFoundError, IsADirectoryError:
         return CannotRead("a broken link, or no file")
     except CannotRead as error:
         return error

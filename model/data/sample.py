@@ -1,7 +1,5 @@
 """A training sample, as the data set fills it and the loader hands it over."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which samples of the shards a stage can use, and why the others cannot."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

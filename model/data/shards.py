@@ -12,8 +12,6 @@ truncated or damaged since it was indexed is an error that names the shard, neve
 fails says nothing about the shard: it is tried again, and stays an OSError.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os
@@ -152,7 +150,7 @@ def _is_folder(fs: fsspec.AbstractFileSystem, path: str) -> bool:
         return bool(fs.isdir(path))
     try:
         return stat.S_ISDIR(os.stat(path).st_mode)  # `isdir` would answer "no" to an I/O error
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
 
 

@@ -4,8 +4,6 @@ Where a folder has a summary (`curation.dataset.shard_summary`), the index of a 
 first needed. All other shards are opened at the start, and their indexes are held.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import os

@@ -4,8 +4,6 @@ A full-size sample is 60 MB. Through a pipe, the training process would copy it 
 copies it once, to the device. The memory is anonymous, so the small /dev/shm of a container is no limit.
 """
 
-from __future__ import annotations
-
 import mmap
 from collections.abc import Mapping
 from typing import NamedTuple, Protocol

@@ -7,8 +7,6 @@ It is biased: fewer videos give a larger distance, so numbers compare only at th
 and size (appendix E.4 has 13,320 videos of 16 frames).
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 from collections.abc import Iterable

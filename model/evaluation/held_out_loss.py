@@ -1,7 +1,5 @@
 """The held-out loss of finished models, to compare runs: the trainer's own, with an interval over videos."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace

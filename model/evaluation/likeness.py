@@ -1,7 +1,5 @@
 """How like a sampled video is to the one that it should be: PSNR, LPIPS and CLIP-S (paper, figure 10a), per frame."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -37,11 +35,9 @@ def load_lpips(backbone: Path, device: str = "cpu") -> Metric:
         EvaluationError: the package is not installed, or the file holds no AlexNet; and from the metric, frames that
             are too small.
     """
-    from curation.weights.compat import ensure_torchvision
     from curation.weights.packaged import WeightsUnavailable, read_state
     from curation.weights.unfilled import Unfilled
 
-    ensure_torchvision()
     try:
         import lpips
     except ImportError as error:

@@ -8,8 +8,6 @@ Every two models meet on every video that both have. A task is done with `votes`
 video beside the same in coarse mosaic, and who prefers the mosaic is not counted.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Makes the folder of a study: pairs of videos under names that tell nothing, and attention checks."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """The page of a study: shows two videos, asks, and appends the answers. Who knows its address may vote."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import json

@@ -9,8 +9,6 @@
 A trial that was stopped or killed goes on where it was: in training at its checkpoint, then at the next video.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import shutil
@@ -32,7 +30,6 @@ from curation.scorers.motion.coarse_flow import FLOW_SHORT_SIDE_PX, PAIR_S, Coar
 from curation.scorers.overlays.bars import inside_bars
 from curation.stored_records import parse_record
 from curation.video.probe import probe
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import EFFICIENTNET_LITE0, WeightsUnavailable, read_state
 from curation.weights.unfilled import Unfilled
 from model._device import available_memory, default_device
@@ -433,7 +430,6 @@ def _centred(features: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
 def _classifier() -> Any:
     """timm's EfficientNet-Lite0. The parameters in the packaged file have other names, but the same order."""
     state = read_state(EFFICIENTNET_LITE0.path())
-    ensure_torchvision()
     import timm
 
     with Unfilled():

@@ -1,7 +1,5 @@
 """The videos of an evaluation: files, folders of them, and WebDataset shards; the first frames of each."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Callable, Iterator, Sequence

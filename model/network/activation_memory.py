@@ -5,8 +5,6 @@ pass is counted once per storage, parameters excepted. What a GPU needs beyond t
 state, work space, and the allocator's fragmentation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 

@@ -12,8 +12,6 @@ Three things are computed once here that are usually computed for every pixel:
 * the embedding of the frame index is computed once per frame.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import torch

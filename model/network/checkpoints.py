@@ -5,8 +5,6 @@ read and written by `model/tasks/sgm_checkpoint.py`. The network is never built 
 `allow_pickle=True` (`weight_files.py`).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

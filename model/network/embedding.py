@@ -4,8 +4,6 @@ Noise level, frame rate, motion, augmentation strength, elevation and the frame 
 Video LDM section 3.1 for the frame index).
 """
 
-from __future__ import annotations
-
 import math
 
 import torch

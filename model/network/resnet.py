@@ -10,8 +10,6 @@ same memory seen as an image of `T` rows and `H*W` columns: no transposition, an
 fastest layout. On CUDA that takes `torch.compile`: uncompiled, its GroupNorm returns the other layout.
 """
 
-from __future__ import annotations
-
 import torch
 import torch.nn.functional as F
 from torch import Tensor, nn

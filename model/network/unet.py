@@ -11,8 +11,6 @@ As published, new temporal convolutions start as the identity. New temporal atte
 so it changes the image model's output before any training. `start_as_image_model` removes that; the paper does not.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

@@ -6,8 +6,6 @@ Sizes of the published models: SVD (arXiv 2311.15127) appendix D on top of Stabl
 noise level, the frame rate and the motion bucket.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from dataclasses import dataclass
 from typing import Any, Literal

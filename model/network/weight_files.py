@@ -4,8 +4,6 @@ Weights are read from safetensors straight into their final dtype and device. Pi
 when opened: they are refused unless `allow_pickle=True`. A file under its final name is complete.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

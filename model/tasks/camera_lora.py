@@ -257,9 +257,6 @@ def merge_into(unet: nn.Module, loras: Sequence[tuple[str, float]]) -> None:
 
 
 def _inject(unet: nn.Module, name: str, config: dict[str, Any]) -> None:
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from peft import LoraConfig, inject_adapter_in_model
 
     try:

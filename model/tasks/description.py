@@ -80,7 +80,7 @@ class ModelDescription:
         (directory / FILE).write_text(json.dumps(self.to_json(), indent=2) + "\n")
 
     @classmethod
-    def load(cls, directory: Path) -> "ModelDescription":
+    def load(cls, directory: Path) -> ModelDescription:
         """Read clipmill.json.
 
         Raises:
@@ -94,7 +94,7 @@ class ModelDescription:
         return cls.from_json(data, str(path))
 
     @classmethod
-    def from_json(cls, data: dict[str, Any], source: str) -> "ModelDescription":
+    def from_json(cls, data: dict[str, Any], source: str) -> ModelDescription:
         """The inverse of to_json; `source` is named in errors.
 
         Raises:

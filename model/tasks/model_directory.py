@@ -227,9 +227,6 @@ def _load_autoencoder(folder: Path, dtype: torch.dtype, allow_pickle: bool = Fal
                 f"{haar.detail_gains} in this version of Clipmill: train, or `clipmill sample init`, again"
             )
         return haar
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     import diffusers
 
     if name not in ("AutoencoderKL", "AutoencoderKLTemporalDecoder"):
@@ -250,9 +247,6 @@ def load_image_encoder(directory: Path, dtype: torch.dtype, allow_pickle: bool =
     if (folder / CONFIG_FILE).is_file():
         visual, config = load_tower(folder, "image", dtype)
         return OpenClipImageEncoder(visual, mean, std, config)
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from transformers import CLIPVisionModelWithProjection
 
     encoder = _clip(CLIPVisionModelWithProjection, folder, dtype, allow_pickle)
@@ -274,9 +268,6 @@ def _load_text_encoder(folder: Path, dtype: torch.dtype, allow_pickle: bool) -> 
         return WordsTextEncoder()
     if (folder / CONFIG_FILE).is_file():
         return OpenClipTextEncoder(*load_tower(folder, "text", dtype))
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from transformers import CLIPTextModel
 
     return TransformersTextEncoder(_clip(CLIPTextModel, folder, dtype, allow_pickle))

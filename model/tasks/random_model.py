@@ -82,9 +82,6 @@ def tiny_random_model(
 
 
 def _kl_autoencoder() -> KLAutoencoder:
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from diffusers import AutoencoderKLTemporalDecoder
 
     blocks = ("DownEncoderBlock2D",) * 4
@@ -94,9 +91,6 @@ def _kl_autoencoder() -> KLAutoencoder:
 
 
 def _image_encoder() -> TransformersImageEncoder:
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from transformers import CLIPVisionConfig, CLIPVisionModelWithProjection
 
     config = CLIPVisionConfig(
@@ -113,9 +107,6 @@ def _image_encoder() -> TransformersImageEncoder:
 
 
 def _text_encoder() -> OpenClipTextEncoder:
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from open_clip import CLIP
 
     config = {

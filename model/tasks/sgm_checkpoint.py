@@ -15,8 +15,6 @@ What a published file holds and nothing runs is neither read nor written: SD 2.1
 leftovers of open_clip's text tower. Where they are missing, generative-models says so and goes on without them.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path
@@ -148,9 +146,6 @@ def write_checkpoint(model: ModelParts, path: Path) -> None:
 
 
 def _autoencoder(first_stage: dict[str, Tensor], frame_encoder: dict[str, Tensor], source: Path) -> KLAutoencoder:
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from diffusers import AutoencoderKL, AutoencoderKLTemporalDecoder
 
     config = autoencoder_config(first_stage)
@@ -195,9 +190,6 @@ def _image_encoder(
     state: dict[str, Tensor], config: dict[str, Any] | None, source: Path
 ) -> TransformersImageEncoder | OpenClipImageEncoder:
     """The tower as transformers' CLIP, which diffusers opens; as open_clip's where its configuration asks for more."""
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     plain = open_clip_vision_config(state)["vision_cfg"]
     config = config or {"vision_cfg": plain}
     vision = config["vision_cfg"]

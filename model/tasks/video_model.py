@@ -34,7 +34,7 @@ class VideoModel(ModelParts):
         dtype: torch.dtype = torch.float32,
         offload: bool = False,
         allow_pickle: bool = False,
-    ) -> "VideoModel":
+    ) -> VideoModel:
         """Read a model directory (one written by `save`, or a published diffusers directory of SVD), or a whole
         generative-models checkpoint file such as svd.safetensors.
 

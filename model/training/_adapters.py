@@ -1,7 +1,5 @@
 """Give a stage's network its adapters, from their start, and store the frozen weights below them in few bits."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

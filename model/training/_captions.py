@@ -1,7 +1,5 @@
 """Encode a stage's captions before its network comes to the device, where the text encoder would not fit beside it."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 import zlib

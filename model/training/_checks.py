@@ -1,7 +1,5 @@
 """Check a stage against its model, its data, its checkpoint and its hardware, before it trains."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

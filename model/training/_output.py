@@ -6,8 +6,6 @@ get a temporary one, which is then uploaded. Ranks share nothing but the store.
 Reads and writes are tried again after a passing fault, and only the current attempt of the run can write (attempt.py).
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

@@ -1,7 +1,5 @@
 """What training leaves behind: a model or a LoRA of the averaged weights, in the format of its family."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -7,8 +7,6 @@ Only `build` and `losses` have no default. Every family measures noise by sigma,
 signal's, whose logarithm is normal: for flow matching, sigma = t / (1 - t).
 """
 
-from __future__ import annotations
-
 import importlib
 import re
 from collections.abc import Callable, Sequence

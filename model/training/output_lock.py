@@ -147,5 +147,5 @@ def _take(attempt: _Attempt, run: str, locks: ExitStack, way_out: str) -> tuple[
 def _read_record(output: Storage) -> _Record:
     try:
         return parse_record(_Record, output.read(_RECORD), output.url(_RECORD))
-    except (FileNotFoundError, DamagedRecord):
+    except FileNotFoundError, DamagedRecord:
         return _Record()

@@ -1,7 +1,5 @@
 """A whole run: the chain of stages, each from the result of the last, from wherever an earlier attempt stopped."""
 
-from __future__ import annotations
-
 import gc
 import json
 import logging
@@ -39,7 +37,7 @@ from model.training.checkpoints.results import LORA, MODEL, UNFINISHED, is_finis
 from model.training.export import SavedSteps, export_stage
 from model.training.family import Family, family_class, starting_point
 from model.training.launch.attempt import Attempt, launch_id
-from model.training.launch.failures import Interrupted, ValidationFailed, why_not_compile
+from model.training.launch.failures import Interrupted, ValidationFailed
 from model.training.launch.history import Position
 from model.training.launch.lockstep import ClipsRemoved
 from model.training.launch.ranks import process_group
@@ -368,9 +366,9 @@ def prepare(
         return StageTrainer(config, stage, folder, model, data, ranks, stop_asked=stop_asked, reading=True)
     layout = layout or checked_layout(config, stage, model, _hardware(config, ranks, free), data.buckets)
     attempt = attempt or Attempt(config, ranks)
-    reason = why_not_compile(ranks.device, has_failed=attempt.has_compiler_failed(stage.name))
-    if layout.compute.compile and reason:
-        log.warning("%s: %s, so it runs uncompiled", stage.name, reason)
+    has_compiler_failed = attempt.has_compiler_failed(stage.name)
+    if layout.compute.compile and has_compiler_failed:
+        log.warning("%s: the compiler has ended an earlier attempt, so it runs uncompiled", stage.name)
         layout = layout.uncompiled()
     if below is not None:
         layout = layout.below(below)

@@ -1,7 +1,5 @@
 """One stage of training, top to bottom: read, step, save, until the last update."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

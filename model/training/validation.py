@@ -8,8 +8,6 @@ own prompts and images replace the clips.
 An error here costs no training: it is reported, and the stage resumes from the same step.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import logging

@@ -1,7 +1,5 @@
 """Edited videos of the world, with the flaws of web video, and a list that gives each shot a caption."""
 
-from __future__ import annotations
-
 import csv
 import io
 import itertools

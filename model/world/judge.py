@@ -1,7 +1,5 @@
 """Sample every subject from a run's model, track the videos, and compare them with the clips that it trained on."""
 
-from __future__ import annotations
-
 import base64
 import io
 from collections.abc import Sequence

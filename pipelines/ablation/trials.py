@@ -33,7 +33,7 @@ Start = Callable[[str, Path, int], Running]
 """Starts `survey` or `run` on a folder; the number tells apart those that run side by side."""
 
 
-def start_here(action: str, folder: Path, place: int = 0) -> "subprocess.Popen[bytes]":
+def start_here(action: str, folder: Path, place: int = 0) -> subprocess.Popen[bytes]:
     """Start on this machine, writing to the folder's log.txt. A process has a session of its own: Ctrl-C is for the
     study, which asks its trials to save. Where there are GPUs, each place has its own."""
     with (folder / "log.txt").open("ab") as log:

@@ -13,7 +13,7 @@ def read_job_inputs(storage: Storage) -> JobInputs:
     """Return the record. Without one, an export has only the names of the files, and no column of an input."""
     try:
         return parse_record(JobInputs, read_migrated(storage, FILE), storage.url(FILE))
-    except (FileNotFoundError, DamagedRecord):
+    except FileNotFoundError, DamagedRecord:
         return JobInputs()
 
 

@@ -45,7 +45,7 @@ def as_owner_of_export(storage: Storage, name: str, write: Callable[[], _T], *, 
                 # With `is_current`, a lost lease fails the next write instead of ending the process.
                 lock = owned(storage, f"{folder}.lock", folder=folder, wait=wait, run=run, is_current=lambda: True)
                 held.enter_context(lock)
-            except (BlockingIOError, Held):
+            except BlockingIOError, Held:
                 place = storage.url(f"shards/{name}")
                 raise _Taken(f"{place} is being exported by another clipmill: wait for it, or stop it") from None
             return write()
@@ -131,7 +131,7 @@ def despite_removals(storage: Storage, attempt: Callable[[], _T]) -> _T:
         before = removals(storage)
         try:
             return attempt()
-        except (OSError, DatasetError):  # its claim is revoked, or what it needs is gone or locked
+        except OSError, DatasetError:  # its claim is revoked, or what it needs is gone or locked
             with afresh():
                 if removals(storage) == before:
                     raise

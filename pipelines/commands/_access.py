@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from pipelines.service.auth.tokens import TokenStore
 
 
-def _parse(context: click.Context, option: click.Parameter, text: str | None) -> "PublicUrl | None":
+def _parse(context: click.Context, option: click.Parameter, text: str | None) -> PublicUrl | None:
     if text is None:
         return None
     from pipelines.dashboard.common.proxy import PublicUrl
@@ -29,7 +29,7 @@ public_url_option = click.option(
 )
 
 
-def open_tokens(why_needed: str) -> "TokenStore":
+def open_tokens(why_needed: str) -> TokenStore:
     """Return the tokens. If there is a reason to need one and none is valid, say so and exit."""
     from pipelines.commands.curate import refuse
     from pipelines.service.auth.tokens import TokenError, TokenStore, default_path

@@ -1,7 +1,5 @@
 """`clipmill doctor`: versions, devices and models, and a short run of every part; one output for a bug report."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import pkgutil
@@ -192,7 +190,7 @@ class _Worker:
         try:
             self._pipe.send((check, device))
             result = self._pipe.recv() if self._pipe.poll(_TIMEOUT_S) else _Failed(f"no result in {_TIMEOUT_S} s")
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self._process.join()
             printed = (self._folder / "log").read_text(errors="replace")[-1000:]
             result = _Failed(f"the process crashed with exit code {self._process.exitcode}\n{printed}")

@@ -1,7 +1,5 @@
 """The curation checks of `clipmill doctor`. Each takes a device and the test video, and returns numbers or texts."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

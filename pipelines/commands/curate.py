@@ -193,7 +193,7 @@ def note(line: str) -> None:
     click.echo(f"clipmill: {line}", err=True)
 
 
-def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" = None, *, add: bool = False) -> None:
+def run(spec: Spec, address: str | None, work: Callable[..., Dataset] | None = None, *, add: bool = False) -> None:
     """Run a job with a display.
 
     Ends the program with 2 when it is refused, 69 when there is no Ray (any more), 1 (and `KEPT` in its last line) when
@@ -278,7 +278,7 @@ def run(spec: Spec, address: str | None, work: "Callable[..., Dataset] | None" =
 
 
 @contextmanager
-def running(kept: str = "") -> "Iterator[Display]":
+def running(kept: str = "") -> Iterator[Display]:
     """Show the progress of the block's job, and turn its errors into one line and an exit code.
 
     `kept`: what follows the message of a job that failed.

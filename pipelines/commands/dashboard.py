@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 @click.argument("datasets", nargs=-1, required=True, metavar="DATASET|RUN...")
 @click.option("--port", type=click.IntRange(0, 65535), default=8080, show_default=True, help="0: any free port.")
 @public_url_option
-def dashboard_command(datasets: tuple[str, ...], port: int, public: "PublicUrl | None" = None) -> None:
+def dashboard_command(datasets: tuple[str, ...], port: int, public: PublicUrl | None = None) -> None:
     """Serve a page on which the thresholds of each DATASET are chosen, saved and exported.
 
     A RUN is the output folder or URL of `clipmill train`. It gets a live page, and its datasets are shown too.

@@ -52,7 +52,7 @@ class FilmBar:
             self._bar.start()
 
 
-def _bar() -> "Progress":
+def _bar() -> Progress:
     from rich.console import Console  # a tenth of a second, for nothing where nobody watches
     from rich.progress import (
         BarColumn,

@@ -54,7 +54,7 @@ def _size(text: str) -> int:
 def serve_command(
     datasets: str, inputs: tuple[str, ...], web: bool, address: str, running: int, installed: bool, host: str,
     port: int, certificate: Path | None, key: Path | None, require_token: bool = False, scorers: tuple[str, ...] = (),
-    pages: bool = False, public: "PublicUrl | None" = None, upload_limit: int = UPLOAD_LIMIT,
+    pages: bool = False, public: PublicUrl | None = None, upload_limit: int = UPLOAD_LIMIT,
 ) -> None:  # fmt: skip
     """Serve jobs on a Ray cluster over HTTP, with a page for them and the dashboard of their results.
 

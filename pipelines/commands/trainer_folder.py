@@ -155,7 +155,7 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
         sys.exit(1)
 
 
-def as_table(plan: "ExportPlan") -> str:
+def as_table(plan: ExportPlan) -> str:
     """The buckets of an export for a terminal, what is lost, and what other lengths would keep."""
     lines = [f"{'size x frames':<18} {'clips':>8} {'video':>9}"]
     for bucket, (clips, seconds) in plan.buckets().items():
@@ -174,7 +174,7 @@ def as_table(plan: "ExportPlan") -> str:
     return "\n".join(lines)
 
 
-def _outcome(written: "Written", folder: str) -> str:
+def _outcome(written: Written, folder: str) -> str:
     there, removed = written.there, written.removed
     said = [f"{folder}: {counted(written.written, 'clip')} written"]
     said += [f"{count(there)} were there"] * bool(there) + [f"{count(removed)} removed"] * bool(removed)

@@ -14,5 +14,5 @@ def rendering_limits(dataset: Dataset) -> Limits:
         resources = read_yaml(dataset.storage.read("job.yaml"))["resources"]
         timeout, memory = resources.get("timeout"), resources.get("memory")
         return Limits(seconds(timeout) if timeout else _DEFAULT_S, size_bytes(memory) if memory else None)
-    except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):  # an export does not need the job
+    except FileNotFoundError, ValueError, KeyError, TypeError, AttributeError:  # an export does not need the job
         return Limits(_DEFAULT_S)

@@ -249,7 +249,7 @@ def _among(
         try:
             reading.check(_joined(folder, name))
             inside = embedded(_joined(folder, name), reading)
-        except (CannotDecode, Forbidden):
+        except CannotDecode, Forbidden:
             continue
         if inside is not None:
             used.add(name)

@@ -59,7 +59,7 @@ class LeRobot:
                     self.clips[video].append(clip)
 
     @classmethod
-    def at(cls, tree: Tree, folder: str) -> "LeRobot | None":
+    def at(cls, tree: Tree, folder: str) -> LeRobot | None:
         """None if the folder is no LeRobot dataset with videos. Raises ValueError if its `info.json` is unreadable."""
         names = set(tree.names(f"{folder}/meta"))
         if "info.json" not in names:

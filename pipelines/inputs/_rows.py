@@ -44,7 +44,7 @@ class Rows:
         self._check(records)
         try:
             names = pc.utf8_trim_whitespace(pa.chunked_array([pa.array(records.columns[0], pa.string())]))
-        except (pa.ArrowException, TypeError, ValueError):  # `sources` will say in which line
+        except pa.ArrowException, TypeError, ValueError:  # `sources` will say in which line
             return None
         if pc.any(pc.match_substring_regex(names, MAY_BE_MORE)).as_py():
             return None

@@ -35,7 +35,7 @@ def suffixes_in(folder: str) -> Collection[str]:
                 name = entry.name.lower()  # some file systems ignore case
                 if name.endswith(SUFFIXES):
                     found.update(filter(name.endswith, SUFFIXES))
-    except (OSError, ValueError):  # its files may still be readable
+    except OSError, ValueError:  # its files may still be readable
         return SUFFIXES
     return [suffix for suffix in SUFFIXES if suffix in found]
 

@@ -31,7 +31,7 @@ class Stored:
         try:
             self._reading.check(f"{folder}/")
             return names_in(folder) if local_path(folder) is None else os.listdir(folder or "/")
-        except (OSError, ValueError, Forbidden):
+        except OSError, ValueError, Forbidden:
             return ()
 
     def read(self, path: str) -> bytes:

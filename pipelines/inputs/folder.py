@@ -75,7 +75,7 @@ def _is_film(folder: str, name: str) -> bool:
         with open(path, "rb") as file:
             head = file.read(HEAD_BYTES)
             return is_film(head) or is_animated_webp(head) or _is_animation(head, file)
-    except (OSError, Forbidden):
+    except OSError, Forbidden:
         return False
 
 

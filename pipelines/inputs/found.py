@@ -47,7 +47,7 @@ class Found(NamedTuple):
     version: int | None = None
     """See `curation.fetch.identity`."""
 
-    def having(self, **more: Any) -> "Found":
+    def having(self, **more: Any) -> Found:
         """With those of these keys in its part that are not empty."""
         return self._replace(part=(self.part or {}) | {key: value for key, value in more.items() if value} or None)
 
@@ -137,7 +137,7 @@ def local_file(path: str) -> Found:
         if (policy := from_environment()) is not None:
             policy.check(path)
         stat = os.stat(path)
-    except (OSError, Forbidden):
+    except OSError, Forbidden:
         return Found(local_uri(path))
     return Found(local_uri(path), stat.st_size, version=local_version(stat))
 

@@ -79,7 +79,7 @@ def _compare(work: Survey, files: list[tuple[Row, Touched]], fps: float | None) 
         for row, now in files:
             try:
                 is_same = _is_same(work.address(row["source_uri"]), row, now, archives, fps)
-            except (CannotDecode, Forbidden, OSError):
+            except CannotDecode, Forbidden, OSError:
                 is_same = None
             found.append((row | {"file_version": now.version}, is_same))
     return found

@@ -31,7 +31,7 @@ class Partition(NamedTuple):
     total: int
 
     @classmethod
-    def parse(cls, text: str) -> "Partition":
+    def parse(cls, text: str) -> Partition:
         """Of a valid `input.partition`."""
         number, total = map(int, text.split("/"))
         return cls(number % total, total)
@@ -101,7 +101,7 @@ def hashes_secrets(dataset: str) -> bool:
         return bool(parse_record(dict, read_migrated(storage, NAME), storage.url(NAME)).get("hashes_secrets"))
     except NewerFormat:  # it may divide the videos in another way
         raise
-    except (OSError, ValueError, ImportError):
+    except OSError, ValueError, ImportError:
         return False
 
 
@@ -110,5 +110,5 @@ def read_seen(storage: Storage) -> Seen | None:
     try:
         stored = parse_record(dict, storage.read(NAME), storage.url(NAME))
         return Seen(stored["inputs"], stored["digest"])
-    except (FileNotFoundError, DamagedRecord, KeyError):
+    except FileNotFoundError, DamagedRecord, KeyError:
         return None

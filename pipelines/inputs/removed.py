@@ -52,7 +52,7 @@ def read_removed(storage: Storage) -> list[Removed]:
         try:
             if line.strip() and (data := json.loads(line)) != _MERGED:
                 found.append(_entry(data))
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             raise Refused(f"{storage.url(NAME)}: line {number} is damaged; correct or delete it") from None
     return found
 

@@ -235,7 +235,7 @@ def _expand(uri: str, reading: Reading, metadata: Metadata, skip: str | None) ->
         elif not has_films_name(name) or is_owned():  # a folder that is not there stops every partition
             found = found_at(fs, fs.info(path))
             yield from tables(with_sidecars([found] if is_owned() else [], reading, metadata, remote=not is_web(uri)))
-    except (InputError, ListError, Forbidden):
+    except InputError, ListError, Forbidden:
         raise
     except Exception as error:  # HTTP, object stores and archives have their own kinds
         if not has_films_name(name) or pattern:

@@ -359,7 +359,7 @@ class UploadedCaptions:
         """It has the job's settings, or else the defaults, as a takedown must not depend on job.yaml."""
         try:
             options = Input.model_validate(read_yaml(self._storage.read("job.yaml"))["input"])
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             options = _PLAIN_OPTIONS
         return Place(self._storage.url(FOLDER), set(filter(has_films_name, self._below(FOLDER))), options)
 

@@ -77,7 +77,7 @@ def _stored_columns(spec: Spec) -> set[str]:
     try:
         dataset = Dataset(spec.output)
         return {name for part in dataset.part_files("clips")[:1] for name in dataset.part_schema(part).names}
-    except (OSError, ValueError, ImportError):  # of an output that the preflight will refuse
+    except OSError, ValueError, ImportError:  # of an output that the preflight will refuse
         return set()
 
 

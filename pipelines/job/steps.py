@@ -25,7 +25,7 @@ class Job:
     progress: Progress
     show: Show
     rules: dict[str, Any] | None = None
-    catalog: "Catalog | None" = None  # kept open, so that shards and report use the scores that the decision has read
+    catalog: Catalog | None = None  # kept open, so that shards and report use the scores that the decision has read
 
     def tell(self, stage: str) -> None:
         """Show what the job is doing."""

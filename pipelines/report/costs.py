@@ -60,7 +60,7 @@ def with_all_cpu_time(statistics: dict[str, Any], storage: Storage) -> dict[str,
 def _read(storage: Storage) -> CpuTime:
     try:
         return parse_record(CpuTime, storage.read(NAME), storage.url(NAME))
-    except (FileNotFoundError, DamagedRecord):
+    except FileNotFoundError, DamagedRecord:
         return CpuTime()
 
 
@@ -84,7 +84,7 @@ class DiskUse(NamedTuple):
         """Return the name and the size of each part, in words."""
         return [(name.replace("_", " "), size(round(value))) for name, value in self._asdict().items()]
 
-    def times(self, factor: float) -> "DiskUse":
+    def times(self, factor: float) -> DiskUse:
         return DiskUse._make(factor * part for part in self)
 
 

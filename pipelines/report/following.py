@@ -30,7 +30,7 @@ def reported(dataset: Dataset) -> tuple[str | None, dict[str, str]]:
     """Return the decision that report.html shows, if there is such a page, and what it was made from."""
     try:
         page = dataset.storage.read("report.html").decode()
-    except (FileNotFoundError, UnicodeDecodeError):
+    except FileNotFoundError, UnicodeDecodeError:
         return None, {}
     title = re.search(rf"<title>.* · ({DECISION_NAME}) · ", page)
     record = re.search(r'<meta name="made-from" content="([^"]*)">', page)

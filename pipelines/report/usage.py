@@ -60,7 +60,7 @@ class Totals:
         self.cpu_s += cpu_s
         self.waited_s += waited_s
 
-    def plus(self, other: "Totals", sign: int = 1) -> "Totals":
+    def plus(self, other: Totals, sign: int = 1) -> Totals:
         return Totals(*(mine + sign * theirs for mine, theirs in zip(astuple(self), astuple(other), strict=True)))
 
 
@@ -169,11 +169,11 @@ class Usage:
         """Those that the chat servers write together."""
         return sum(stage.totals.tokens / stage.totals.wall_s for stage in self.stages if stage.totals.wall_s > 0)
 
-    def since(self, earlier: "Usage") -> "Usage":
+    def since(self, earlier: Usage) -> Usage:
         """With the totals of the time in between."""
         return _with_totals(self, earlier, -1)
 
-    def after(self, earlier: "Usage") -> "Usage":
+    def after(self, earlier: Usage) -> Usage:
         """With the totals of an earlier pass added, and the stages that only ran in that one."""
         names = {stage.name for stage in self.stages}
         both = _with_totals(self, earlier, 1)
@@ -376,7 +376,7 @@ def read_usage(storage: Storage) -> Usage | None:
 def _read_totals(storage: Storage) -> Usage | None:
     try:
         return parse_record(Usage, storage.read(NAME), storage.url(NAME))
-    except (FileNotFoundError, DamagedRecord):
+    except FileNotFoundError, DamagedRecord:
         return None
 
 

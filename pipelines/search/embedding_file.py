@@ -1,7 +1,5 @@
 """The embeddings that one model has given the clips of one file of `clips/`, as they are stored."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import zlib
@@ -161,7 +159,7 @@ def _read_header(read: _Read) -> dict[int, Any]:
         is_usual = header[_KIND] == _DATA_PAGE and header[_DATA_HEADER][_ENCODING] == _PLAIN
         if is_usual and min(header[_SIZE], header[_PLAIN_SIZE]) >= 0:
             return header
-    except (IndexError, KeyError, TypeError):
+    except IndexError, KeyError, TypeError:
         pass
     raise UnexpectedBytes("a page has an unknown header")
 

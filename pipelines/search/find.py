@@ -7,8 +7,6 @@ Pictures are asked through the clips' embeddings, with both towers of the model 
 that model is not here, words are looked for in the captions, and `Found.notes` says so.
 """
 
-from __future__ import annotations
-
 import gc
 import operator
 import os

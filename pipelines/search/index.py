@@ -7,8 +7,6 @@ has its own quantizer. A change therefore costs only the files whose embeddings 
 video stays behind. An index is an Arrow file of plain arrays, and may be deleted at any time.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time
@@ -123,14 +121,14 @@ def read_index(storage: Storage, file: EmbeddingFile) -> Index | None:
     name = f"{FOLDER}/{_name(file)}"
     try:
         data = pa.memory_map(storage.path(name)) if storage.is_local else _fetched.get(storage, name)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return None
     try:
         arrays = _read_arrays(data)
         codes = Codes(*(arrays[field] for field in Codes._fields))
         rows = np.flatnonzero(np.unpackbits(arrays["rows"]))
         return Index(Quantizer.of_arrays(arrays), codes, rows, arrays["pages"].view(PAGE))
-    except (OSError, ValueError, LookupError, TypeError, pa.ArrowException):
+    except OSError, ValueError, LookupError, TypeError, pa.ArrowException:
         _fetched.forget(storage, name)
         with suppress(OSError):
             storage.remove(name)

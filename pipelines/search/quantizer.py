@@ -8,8 +8,6 @@ A query is answered by table lookups in NumPy. FAISS's own search gives only the
 is ranked by its best frame, which needs all three.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

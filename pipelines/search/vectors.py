@@ -4,8 +4,6 @@ A small dataset is compared exactly, in memory. In a large one, the index gives 
 candidates are then compared exactly. Whatever has no index is compared exactly too, so the index is only a shortcut.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -38,7 +38,7 @@ class Text(NamedTuple):
     edited: pa.Table | None = None
 
     @classmethod
-    def of(cls, column: str, edits: Edits | None) -> "Text":
+    def of(cls, column: str, edits: Edits | None) -> Text:
         """Return a column with its edits, if it can have any."""
         if edits is None or column not in (CAPTION, TRANSCRIPT):
             return cls(column)

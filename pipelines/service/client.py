@@ -159,7 +159,7 @@ class Client:
             return
         try:
             said = str(answer.json()["detail"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise self._no_service(answer) from None
         # A route that the service lacks is for admins only, so others get 403.
         if answer.status_code in (403, 422) or said.startswith(_NO_ROUTE):
@@ -172,7 +172,7 @@ class Client:
         """Words that name both versions if they differ, since the service may not know a key or a route."""
         try:
             theirs = self._http.get("/api/health").raise_for_status().json().get("version", "0.8 or older")
-        except (httpx.HTTPError, ValueError, AttributeError):
+        except httpx.HTTPError, ValueError, AttributeError:
             return ""
         return "" if theirs == __version__ else f" (this client is Clipmill {__version__}, and the service is {theirs})"
 

@@ -58,7 +58,7 @@ def build(arguments: Arguments) -> serve.Application:
     return service.bind()
 
 
-def _service(arguments: Arguments) -> "FastAPI":
+def _service(arguments: Arguments) -> FastAPI:
     """The service inside its replica.
 
     Raises:

@@ -315,7 +315,7 @@ class Spec(_Section):
         (rule,) = parsed.rules
         return 1.0 if rule.max is None else rule.max  # a percentage is known only at the end
 
-    def settings_for(self, tasks: Sequence[Task], gates: Sequence[Rule], crop_limit: float | None) -> "SourceSettings":
+    def settings_for(self, tasks: Sequence[Task], gates: Sequence[Rule], crop_limit: float | None) -> SourceSettings:
         from curation.source import SourceSettings  # brings the decoders, which a spec alone does not need
 
         return SourceSettings(

@@ -99,7 +99,7 @@ def roles_turned_off(spec: Spec) -> list[str]:
         return []
     try:
         before = Models.model_validate(stored_job(spec.output).get("models") or {})
-    except (SpecError, ValueError):  # no job, or `open_output` names what is wrong with it
+    except SpecError, ValueError:  # no job, or `open_output` names what is wrong with it
         return []
     theirs, ours = before.choices(), spec.models.choices()
     is_rest_same = all(theirs.get(role) == choice for role, choice in ours.items())
@@ -133,7 +133,7 @@ def _has_allowed_chat(dataset: str) -> bool:
     """In the user's own dataset, the server can move without the key being named again."""
     try:
         stored = Chat.model_validate(stored_job(dataset)["models"]["chat"])
-    except (SpecError, ValueError, KeyError, TypeError):
+    except SpecError, ValueError, KeyError, TypeError:
         return False
     return stored.key_pairs() <= chat_keys.allowed()
 

@@ -33,7 +33,7 @@ def _is_same_job(place: str, spec: Spec) -> bool:
         number, total = theirs["input"]["partition"].split("/")
         has_same_inputs = are_same(theirs["input"]["uris"], spec.input.uris)
         profile = theirs["models"]["profile"]
-    except (SpecError, KeyError, TypeError, AttributeError, ValueError):
+    except SpecError, KeyError, TypeError, AttributeError, ValueError:
         return False
     own_number, own_total = str(spec.input.partition).split("/")
     is_other_partition = total == own_total and number != own_number

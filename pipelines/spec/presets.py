@@ -119,7 +119,7 @@ def version_in(dataset: str, name: str) -> Preset:
         stored = parse_record(dict, read_migrated(storage, PRESET_FILE), storage.url(PRESET_FILE))
     except DamagedRecord as error:
         raise SpecError(f"{error}; restore it, or delete it to take the newest version of the preset") from None
-    except (OSError, ValueError, ImportError):  # no job, or `open_output` names what is wrong with it
+    except OSError, ValueError, ImportError:  # no job, or `open_output` names what is wrong with it
         stored = {}
     return stored.get(name) or presets.read(name)
 

@@ -101,7 +101,7 @@ class Input(_Section):
     def _known_encoding(cls, value: str | None) -> str | None:
         try:
             b"a".decode("ascii" if value is None else value, "ignore")
-        except (LookupError, ValueError):
+        except LookupError, ValueError:
             raise ValueError(f"{value!r} is no encoding; write e.g. gbk, cp932, cp949, cp1251 or cp1252") from None
         return value
 

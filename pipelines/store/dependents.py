@@ -104,7 +104,7 @@ def _entries(storage: Storage) -> Iterator[Dependent]:
             entry = parse_record(dict, storage.read(name), storage.url(name))
             place = Part("", entry["uri"], entry["relative"]).location(storage)
             yield Dependent(name, entry["id"], entry["key"], place, _is_there(place), entry["media"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise Refused(f"{storage.url(name)} is damaged; delete it and run `clipmill merge` again") from None
 
 
@@ -113,7 +113,7 @@ def _is_there(place: str) -> bool:
         return read_parts(Storage(place)) is not None
     except NewerFormat:
         return True
-    except (OSError, ValueError, ImportError):
+    except OSError, ValueError, ImportError:
         return False
 
 

@@ -117,7 +117,7 @@ def _only_new(storage: Storage) -> bool:
         if job.get("input", {}).get("partition") or storage.exists(PARTS):
             return True
         return appends(storage, job["decision"]["name"], job["shards"]["layout"])
-    except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):  # a job without layouts, or none
+    except FileNotFoundError, ValueError, KeyError, TypeError, AttributeError:  # a job without layouts, or none
         return False
 
 

@@ -85,7 +85,7 @@ class Destination:
             try:
                 # With `is_current`, a lost lease fails the next write instead of ending the process.
                 held.enter_context(owned(self.storage, _LOCK, is_current=lambda: True))
-            except (BlockingIOError, locks.Held):
+            except BlockingIOError, locks.Held:
                 raise Busy(f"another export is writing to {self}: wait for it, or stop it") from None
             for path in self.path.glob(f"{_PARTIAL}*") if self.storage.is_local else ():
                 self.storage.remove(path.name)

@@ -30,12 +30,12 @@ class _Frames(NamedTuple):
     end: int
 
     @classmethod
-    def of(cls, name: str, trimmed: int) -> "_Frames":
+    def of(cls, name: str, trimmed: int) -> _Frames:
         folder, _, file = name.partition("/")
         start = trimmed + int(next(filter(str.isdigit, file.split("-")[1:]), 0))
         return cls(start, start + Bucket.named(folder).frames)
 
-    def overlap(self, other: "_Frames") -> int:
+    def overlap(self, other: _Frames) -> int:
         """The number of common frames; negative for a gap."""
         return min(self.end, other.end) - max(self.start, other.start)
 

@@ -93,7 +93,7 @@ class Owner:
             there = Dataset(place if "/" in place else os.fsdecode(self._dataset.storage.read(f"{_PLACES}/{place}")))
             if there.storage.exists(ID_FILE) and dataset_id(there) == self._id:
                 return canonical_uri(there.storage) != canonical_uri(self._dataset.storage)
-        except (OSError, ValueError, ImportError):
+        except OSError, ValueError, ImportError:
             pass
         # An export takes over all its files at once.
         return any((key, _hashed(its_place)) == (self._id, self._place) for key, its_place in exporters)
@@ -125,7 +125,7 @@ def _hashed(text: str) -> str:
 def _is_gone(place: str) -> bool:
     try:
         return not Storage(place).exists("job.yaml")
-    except (OSError, ValueError, ImportError):
+    except OSError, ValueError, ImportError:
         return False
 
 

@@ -99,7 +99,7 @@ class Speech(NamedTuple):
     rate_fps: int
 
     @classmethod
-    def of(cls, row: Mapping[str, Any], frames: int, rate_fps: int) -> "Speech | None":
+    def of(cls, row: Mapping[str, Any], frames: int, rate_fps: int) -> Speech | None:
         """None if nobody is known to speak in the clip."""
         words = row.get("transcript_words") if clip_transcript(row) else None
         if not words:

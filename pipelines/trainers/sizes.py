@@ -131,7 +131,7 @@ class Sizing:
         return f"{'exactly ' if self.exact else ''}{self.size[0]}x{self.size[1]}{limit}{' real' if self.real else ''}"
 
     @classmethod
-    def parse(cls, text: str) -> "Sizing":
+    def parse(cls, text: str) -> Sizing:
         """From its `str`. Raises ValueError."""
         found = re.fullmatch(r"(exactly )?(\d+)x(\d+)(?: in (\d+) sizes)?( real)?", text)
         if found is None:

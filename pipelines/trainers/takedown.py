@@ -146,7 +146,7 @@ def _read_record(folder: Storage) -> Record:
     """Return an empty one if it is missing or damaged. The clips are then still known by their names."""
     try:
         return parse_record(Record, folder.read(RECORD), RECORD, key="version")
-    except (FileNotFoundError, ValueError, NewerFormat):
+    except FileNotFoundError, ValueError, NewerFormat:
         return Record("", None)
 
 

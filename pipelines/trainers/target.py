@@ -26,7 +26,7 @@ class Bucket(NamedTuple):
         return "clips" if self == AS_CUT else f"{self.width}x{self.height}x{self.frames}"
 
     @classmethod
-    def named(cls, name: str) -> "Bucket":
+    def named(cls, name: str) -> Bucket:
         """The bucket of a folder."""
         return AS_CUT if name == AS_CUT.name else cls(*map(int, name.split("x")))
 
@@ -178,7 +178,7 @@ class Trainer:
     reads_patterns: bool = False
     """Takes the folder's path for a glob, and so finds nothing below `Show [2020]`."""
 
-    def at_batch_size(self, batch_size: int) -> "Trainer":
+    def at_batch_size(self, batch_size: int) -> Trainer:
         """Only for a trainer that has one."""
         configure: Callable[..., Mapping[str, str]] = self.configure
         return replace(self, batch_size=batch_size, configure=partial(configure, batch_size=batch_size))

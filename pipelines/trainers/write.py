@@ -138,7 +138,7 @@ def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Reco
             there = parse_record(Record, text, RECORD, key="version")
             if there.sizing:
                 Sizing.parse(there.sizing)
-        except (ValueError, NewerFormat):
+        except ValueError, NewerFormat:
             raise DatasetError(f"{folder}/{RECORD} is damaged, or of a later version: use a new folder") from None
     if there is None:
         if other := out.entries():

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture(scope="session")
-def similarity() -> "ClipSimilarity":
+def similarity() -> ClipSimilarity:
     """The image-text model of the profile `offline`, on one thread."""
     import torch  # here, so that one test of another thing starts seconds earlier
 

@@ -10,7 +10,6 @@ import torch
 
 from curation.scorers.text.finder import TextFinder
 from curation.weights import registry
-from curation.weights.compat import ensure_torchvision
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip, tiny_vlm
 from tests.simulated_cuda import simulated_cuda
 
@@ -36,7 +35,6 @@ def raft(path):
 
 
 def choice_of(role, name, write_weights, folder):
-    ensure_torchvision()
     torch.manual_seed(0)
     weights = {"weights": str(write_weights(folder / "weights"))} if write_weights else {}
     return registry.choose("off", {role: {"implementation": name, **weights}})[role]

@@ -5,15 +5,12 @@ from pathlib import Path
 
 import torch
 
-from curation.weights.compat import ensure_torchvision
-
 QWEN_1_5B = {"vocab_size": 151936, "hidden_size": 1536, "intermediate_size": 8960, "num_hidden_layers": 28}
 QWEN_1_5B |= {"num_attention_heads": 12, "num_key_value_heads": 2, "max_position_embeddings": 4096}
 """Sizes of Qwen2.5-1.5B, which this Llama of the same shape costs as much as."""
 
 
 def folder(at: Path, sizes: Mapping[str, int] | None = None) -> Path:
-    ensure_torchvision()
     from tokenizers import Tokenizer, models, pre_tokenizers
     from transformers import LlamaConfig, LlamaForCausalLM, PreTrainedTokenizerFast
 

@@ -6,8 +6,6 @@ from typing import Any
 
 import torch
 
-from curation.weights.compat import ensure_torchvision
-
 PREPROCESS = {
     "mean": [0.48145466, 0.4578275, 0.40821073],
     "std": [0.26862954, 0.26130258, 0.27577711],
@@ -54,7 +52,6 @@ COCA = {
 
 def folder(at: Path, model: dict[str, Any], *, safe: bool = True) -> Path:
     """A folder as on the hub: configuration and weights. Random, but the same every time."""
-    ensure_torchvision()
     import open_clip
     from safetensors.torch import save_file
 

@@ -5,11 +5,8 @@ from pathlib import Path
 import torch
 from tokenizers import Tokenizer, models, pre_tokenizers
 
-from curation.weights.compat import ensure_torchvision
-
 
 def folder(at: Path) -> Path:
-    ensure_torchvision()
     from transformers import SiglipConfig, SiglipModel
 
     words = ["<pad>", "<unk>", "a", "dog", "cat"]

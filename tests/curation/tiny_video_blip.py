@@ -7,8 +7,6 @@ from typing import Any
 
 import torch
 
-from curation.weights.compat import ensure_torchvision
-
 PUBLISHED: dict[str, dict[str, int]] = {  # kpyu/video-blip-opt-2.7b-ego4d
     "vision": {"hidden_size": 1408, "intermediate_size": 6144, "num_hidden_layers": 39, "num_attention_heads": 16}
     | {"image_size": 224, "patch_size": 14},
@@ -27,7 +25,6 @@ def folder(at: Path, language: str, sizes: Mapping[str, Mapping[str, int]] | Non
     `sizes` replaces the small ones, per part: vision, qformer, text, queries.
     """
     sizes = sizes or {}
-    ensure_torchvision()
     from tokenizers import Tokenizer, models, pre_tokenizers
     from transformers import (
         Blip2Config,

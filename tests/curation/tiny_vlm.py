@@ -5,8 +5,6 @@ from typing import Any
 
 import torch
 
-from curation.weights.compat import ensure_torchvision
-
 _LAYERS = {"hidden_size": 64, "intermediate_size": 64, "num_hidden_layers": 1, "num_attention_heads": 2}
 _LAYERS |= {"initializer_range": 0.3}  # large enough for the image to decide the words
 _TEXT = {**_LAYERS, "vocab_size": 64, "num_key_value_heads": 2, "pad_token_id": 0, "eos_token_id": 1}
@@ -84,7 +82,6 @@ def classifier(at: Path, *labels: str) -> Path:
 
 
 def _transformers() -> Any:
-    ensure_torchvision()
     import transformers
 
     torch.manual_seed(0)

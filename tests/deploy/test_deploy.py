@@ -403,7 +403,7 @@ def test_each_task_of_the_slurm_array_curates_its_partition(tmp_path: Path) -> N
     assert "sbatch --array" in outside.stderr
 
 
-def run_slurm_training(folder: Path, trainer: str, end: str = "NONE") -> "subprocess.CompletedProcess[str]":
+def run_slurm_training(folder: Path, trainer: str, end: str = "NONE") -> subprocess.CompletedProcess[str]:
     """Run the script with stand-ins for Slurm, whose job ends at `end`, and for the trainer."""
     programs = {
         "srun": 'shift; SCRIPT=$PPID SLURM_PROCID=9 SLURM_LOCALID=1 exec "$@"',

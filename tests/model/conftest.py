@@ -9,17 +9,10 @@ from collections.abc import Iterator
 import pytest
 import torch
 
-from curation.weights.compat import ensure_torchvision
 from tests.model.smallest_network import smallest_network
 
 torch.set_num_threads(1)
 os.environ.setdefault("CUDA_VISIBLE_DEVICES", "")  # these tests compare bits of CPU runs, also on a machine with a GPU
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _torchvision() -> None:
-    """Before diffusers, peft or open_clip look for it."""
-    ensure_torchvision()
 
 
 @pytest.fixture(scope="module", autouse=True)

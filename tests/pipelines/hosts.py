@@ -95,7 +95,7 @@ class Command:
 class Host:
     """One host; `Hosts.add` makes it. Changes to `environment` apply to the commands that start afterwards."""
 
-    def __init__(self, hosts: "Hosts", name: str, number: int, environment: dict[str, str]) -> None:
+    def __init__(self, hosts: Hosts, name: str, number: int, environment: dict[str, str]) -> None:
         self.name, self.address = name, f"10.77.0.{number}"
         self.environment = _ENVIRONMENT | environment
         self._hosts, self._number, self._folder = hosts, number, hosts.folder / name
@@ -153,7 +153,7 @@ class Host:
         code += f"fs.{'get' if str(source).startswith('s3:') else 'put'}(*sys.argv[1:], recursive=True)"
         self.run("python", "-c", code, f"{source}/", target)
 
-    def join(self, head: "Host", cpus: int, gpus: int = 0) -> Command:
+    def join(self, head: Host, cpus: int, gpus: int = 0) -> Command:
         """Copy the head's token, start `clipmill cluster --join`, and wait until this host has joined."""
         self.file(TOKEN).parent.mkdir(exist_ok=True)
         shutil.copy(head.file(TOKEN), self.file(TOKEN))
@@ -220,7 +220,7 @@ class Hosts:
         self.shared = self.folder / "shared"
         self._hosts: list[Host] = []
 
-    def __enter__(self) -> "Hosts":
+    def __enter__(self) -> Hosts:
         self.shared.mkdir(parents=True)
         (self.folder / "hosts").write_text("127.0.0.1 localhost\n")
         self.switch = _unshare("--net", "sh", "-c", "echo up; cat")

@@ -45,7 +45,7 @@ def _pairs(n: int, apart: int) -> tuple[np.ndarray, np.ndarray]:
     return starts, ends
 
 
-def mixtures(distances: np.ndarray, times_s: np.ndarray, contrast: np.ndarray, limits: "MixtureLimits") -> np.ndarray:
+def mixtures(distances: np.ndarray, times_s: np.ndarray, contrast: np.ndarray, limits: MixtureLimits) -> np.ndarray:
     """(k, 2) spans of a window that a mixture of their ends explains: positions of the last and the first pure frame.
 
     Those with most change come first. Of spans that share much of what they cover, only the first is given.

@@ -58,7 +58,7 @@ class Server:
         self._step_up = _FIRST_STEP
         self._before: tuple[int, float] | None = None  # the previous limit, and its throughput
 
-    def measure(self, request: "Request", seconds: float, tokens: int) -> None:
+    def measure(self, request: Request, seconds: float, tokens: int) -> None:
         """Count an answer, and change the limit once there are enough of them."""
         token_s = seconds / tokens
         self.token_s += _SMOOTHING * (token_s - self.token_s) if self.token_s else token_s
@@ -76,7 +76,7 @@ class Server:
             self.paused_until = now + max(self.pause_s, least_s)
             self.pause_s = min(2 * self.pause_s, _LONGEST_PAUSE_S)
 
-    def back_off(self, request: "Request") -> None:
+    def back_off(self, request: Request) -> None:
         """Halve the limit, once for all requests that were sent under it."""
         if request.window is self.window:
             self._set_limit(min(self.limit, request.under_way) // 2)

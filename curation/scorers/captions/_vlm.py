@@ -16,15 +16,14 @@ from curation.scorers.captions._reasoning import CLOSE, OPEN
 from curation.scorers.captions.asking import TimedFrames
 from curation.scorers.captions.videoblip import refuse_missing
 from curation.scoring import int8 as _int8
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 
 _SMOLVLM = ("smolvlm", "idefics3")
 _OVERFLOW_IN_FLOAT16 = ("gemma", "glm4")
-_loaded: WeakValueDictionary[tuple[Path, str, bool], "VisionLanguageModel"] = WeakValueDictionary()
+_loaded: WeakValueDictionary[tuple[Path, str, bool], VisionLanguageModel] = WeakValueDictionary()
 
 
-def shared(folder: Path, device: str, int8: bool) -> "VisionLanguageModel":
+def shared(folder: Path, device: str, int8: bool) -> VisionLanguageModel:
     """The model in `folder`; `int8` applies where the device supports it. Raises WeightsUnavailable."""
     key = folder.resolve(), device, int8 and device == "cpu" and _int8.available()
     model = _loaded[key] = _loaded.get(key) or VisionLanguageModel(*key)
@@ -40,7 +39,6 @@ class VisionLanguageModel:
     """
 
     def __init__(self, folder: Path, device: str, int8: bool) -> None:
-        ensure_torchvision()
         from transformers import AutoConfig, AutoModelForImageTextToText, AutoProcessor
         from transformers.utils import logging
 

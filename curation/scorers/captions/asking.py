@@ -101,7 +101,7 @@ class TimedFrames(list[NDArray[np.uint8]]):
         self.times_s = np.subtract(times_s, times_s[0]) if is_timed else np.arange(len(self)) / _ASSUMED_FPS
 
     @classmethod
-    def of(cls, shown: Any) -> "TimedFrames":
+    def of(cls, shown: Any) -> TimedFrames:
         """Accept one frame, or frames with or without times."""
         if isinstance(shown, cls):
             return shown
@@ -111,7 +111,7 @@ class TimedFrames(list[NDArray[np.uint8]]):
     def fps(self) -> float:
         return float((len(self) - 1) / self.times_s[-1]) if len(self) > 1 else _ASSUMED_FPS
 
-    def at_most(self, count: int) -> "TimedFrames":
+    def at_most(self, count: int) -> TimedFrames:
         """Return so many of them, evenly spaced."""
         indices = np.round(np.linspace(0, len(self) - 1, min(len(self), count))).astype(int)
         return TimedFrames([self[index] for index in indices], self.times_s[indices])

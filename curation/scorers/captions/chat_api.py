@@ -349,7 +349,7 @@ class ChatClient:
     def _list_models(self, url: str) -> list[Mapping[str, Any]]:
         try:
             return [dict(each) for each in self._request("GET", url, "models").json()["data"]]
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return []
         except Failure as failure:
             if failure.cause in ("busy", "down") or failure.overloaded:
@@ -360,13 +360,13 @@ class ChatClient:
         response = self._request("POST", url, "chat/completions", body)
         try:
             return _answer(response.json())
-        except (ValueError, KeyError, IndexError, TypeError, AttributeError):
+        except ValueError, KeyError, IndexError, TypeError, AttributeError:
             raise Failure(f"server_refused: no answer of the chat API: {self._said(response)}", "refuses_all") from None
 
     def _request(self, method: str, url: str, route: str, body: Mapping[str, Any] | None = None) -> httpx.Response:
         try:
             response = self._http.request(method, f"{url}/{route}", json=body)
-        except (httpx.ReadTimeout, httpx.WriteTimeout):
+        except httpx.ReadTimeout, httpx.WriteTimeout:
             raise self._timeout() from None
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise Failure(f"server_unreachable: {error or type(error).__name__}", "down") from None

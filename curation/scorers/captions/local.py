@@ -177,7 +177,7 @@ class LocalCaptioner:
         return max(1, int(min(clips, _BATCH + _SPARE * (clips - _BATCH))))
 
 
-def _results(reading: "Reading", asked: Question) -> Sequence[Result]:
+def _results(reading: Reading, asked: Question) -> Sequence[Result]:
     if asked.values:
         return reading.choose(asked.prompt, asked.values)
     if asked.yes_or_no:
@@ -185,7 +185,7 @@ def _results(reading: "Reading", asked: Question) -> Sequence[Result]:
     return [_caption(answer, asked) for answer in reading.describe(asked.prompt, asked.tokens)]
 
 
-def _caption(answer: "Answer", asked: Question) -> Written | CannotScore:
+def _caption(answer: Answer, asked: Question) -> Written | CannotScore:
     text = without_guesses(answer.text, answer.tokens, asked.min_probability)
     caption = finished(text, answer.cut_off and text == answer.text, asked.prompt)
     if isinstance(caption, Written) and text != answer.text:

@@ -28,7 +28,6 @@ from curation.scorers.captions.caption_flaws import flaw
 from curation.scorers.captions.videoblip import refuse_missing
 from curation.scorers.embedding.clip_embeddings import ClipSimilarity
 from curation.scoring.batching import Batches, caption_batch
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, name_of
 
@@ -281,7 +280,6 @@ def _stem(word: str) -> str:
 
 
 def _load(path: Path, dtype: Any) -> tuple[Any, Any]:
-    ensure_torchvision()
     from transformers import AutoModelForCausalLM, AutoTokenizer
     from transformers.utils import logging
 

@@ -58,7 +58,7 @@ class Captions(BuiltIn):
         ),
     )
 
-    def asking(self, columns: Sequence[Column]) -> "Captions":
+    def asking(self, columns: Sequence[Column]) -> Captions:
         """The same scorer with the columns of fields and questions, which share the captions' reading of a clip."""
         scorer = copy.copy(self)
         scorer.columns = (*self.columns, *columns)

@@ -22,7 +22,6 @@ from curation.errors import CannotScore
 from curation.scorers.captions._attention import without_cudnn_attention
 from curation.scorers.captions.coca import checked_caption
 from curation.scoring.batching import Batches, caption_batch
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 
 PROMPT = "Question: What is happening in the video? Answer:"
@@ -141,7 +140,6 @@ class VideoBlipCaptioner:
 
 
 def _load(folder: Path, dtype: Any) -> tuple[Any, Any, Any]:
-    ensure_torchvision()
     from transformers import AutoImageProcessor, AutoTokenizer, Blip2ForConditionalGeneration
     from transformers.utils import logging
 

@@ -25,7 +25,6 @@ from numpy.typing import NDArray
 
 from curation.scorers.embedding.frame_size import check_size
 from curation.scoring.batching import Batches
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.torch_file import read_torchscript
 
@@ -152,7 +151,6 @@ def load_open_clip(path: Path, architecture: str) -> tuple[Any, Any]:
     Raises:
         WeightsUnavailable: the file does not hold this architecture.
     """
-    ensure_torchvision()
     import open_clip
     import torch
 

@@ -14,7 +14,6 @@ from PIL import Image
 
 from curation.scorers.embedding.frame_size import check_size
 from curation.scoring.batching import Batches
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 
 _CPU_BATCH = 2  # so that activations stay in the CPU's cache
@@ -41,7 +40,6 @@ class Siglip:
         batch: int = 64,
         int8: bool = False,
     ) -> None:
-        ensure_torchvision()
         from transformers import SiglipConfig
 
         self.name, self._folder, self._device, self._int8 = name, weights[0], device, int8

@@ -13,7 +13,6 @@ import torch
 import torch.nn.functional as F
 
 from curation.scorers.learned_flow.batched_motion import BatchedMotion
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable, read_state
 from curation.weights.unfilled import Unfilled
 
@@ -48,7 +47,6 @@ class RaftMotion(BatchedMotion):
         name: str | None = None,
         pixels: int | None = None,
     ) -> None:
-        ensure_torchvision()
         from torchvision.models import optical_flow
 
         self.name = name or f"raft_{size}"

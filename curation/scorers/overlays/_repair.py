@@ -84,7 +84,7 @@ class Timeline(NamedTuple):
         first = int(np.searchsorted(self.edges_s, self.edges_s[-1] + self.after_s - last_s))
         return (self.whole[first:],) if first in self.whole else ()
 
-    def with_flaws(self, ranges: Iterable[range], reason: str) -> "Timeline":
+    def with_flaws(self, ranges: Iterable[range], reason: str) -> Timeline:
         """Return this timeline with more flawed frames."""
         return self._replace(flawed=(*self.flawed, *(Flaw(frames, reason) for frames in ranges)))
 

@@ -64,15 +64,15 @@ class Rect(NamedTuple):
         """This part of (..., H, W) images, as a view."""
         return images[..., max(0, self.top) : self.bottom, max(0, self.left) : self.right]
 
-    def grown(self, x: int, y: int) -> "Rect":
+    def grown(self, x: int, y: int) -> Rect:
         """With a margin on every side."""
         return Rect(self.left - x, self.top - y, self.right + x, self.bottom + y)
 
-    def moved(self, x: int, y: int) -> "Rect":
+    def moved(self, x: int, y: int) -> Rect:
         """Shifted right and down."""
         return Rect(self.left + x, self.top + y, self.right + x, self.bottom + y)
 
-    def within(self, other: "Rect") -> "Rect":
+    def within(self, other: Rect) -> Rect:
         """The intersection, which may be empty."""
         return Rect(*map(max, self[:2], other[:2]), *map(min, self[2:], other[2:]))
 

@@ -203,7 +203,7 @@ class Overlays(BuiltIn):
             columns["animated_still"] = too_short
         return columns | {"overlay_area": picture.of(covered).mean(), "overlay_left": found.left}
 
-    def _findings(self, seen: "ClipFrames", timeline: "Timeline") -> "Findings":
+    def _findings(self, seen: ClipFrames, timeline: Timeline) -> Findings:
         from curation.scorers.overlays._close_up import CloseUp
         from curation.scorers.overlays._earlier import earlier_overlays
         from curation.scorers.overlays._searched import AllFrames
@@ -220,7 +220,7 @@ class Overlays(BuiltIn):
         )
 
 
-def _timeline(seen: "ClipFrames") -> "Timeline":
+def _timeline(seen: ClipFrames) -> Timeline:
     from curation.scorers.overlays._fades import dark_ranges
     from curation.scorers.overlays._repair import POSSIBLE_CUT, Timeline
 
@@ -235,7 +235,7 @@ def _timeline(seen: "ClipFrames") -> "Timeline":
     return timeline._replace(min_s=max(_SHORTEST_S, seen.min_s), after_s=seen.after_s)
 
 
-def _settled(frames: range, scene: "Scene", timeline: "Timeline") -> range:
+def _settled(frames: range, scene: Scene, timeline: Timeline) -> range:
     """Return the frames of a scene without its unsettled ends, or all of them if too few would remain."""
     from curation.scorers.flaws.ends import settled_range
 
@@ -244,7 +244,7 @@ def _settled(frames: range, scene: "Scene", timeline: "Timeline") -> range:
     return settled if timeline.duration_s(settled) >= timeline.min_s else frames
 
 
-def _range_columns(seen: "ClipFrames", timeline: "Timeline", found: "Findings", frames: range) -> dict[str, Any]:
+def _range_columns(seen: ClipFrames, timeline: Timeline, found: Findings, frames: range) -> dict[str, Any]:
     from curation.cuts.continuity import continuity
     from curation.scorers.flaws.measures import is_black
     from curation.scorers.overlays._repair import trim_reason
@@ -265,7 +265,7 @@ def _range_columns(seen: "ClipFrames", timeline: "Timeline", found: "Findings", 
     return columns
 
 
-def _stored_boxes(overlays: Sequence["Overlay"], timeline: "Timeline", size: tuple[int, int]) -> list[dict[str, float]]:
+def _stored_boxes(overlays: Sequence[Overlay], timeline: Timeline, size: tuple[int, int]) -> list[dict[str, float]]:
     from curation.scorers.overlays._repair import POSSIBLE
 
     stored = []

@@ -27,7 +27,7 @@ from numpy.typing import NDArray
 from curation.errors import CannotScore
 from curation.scorers.text.craft_network import craft_on_cpu
 from curation.scoring.openvino_cpu import compiled_file
-from curation.weights.compat import ensure_torchvision, module_alone
+from curation.weights.compat import module_alone
 from curation.weights.packaged import PP_OCR_DETECTOR, read_state
 from curation.weights.published import CRAFT
 from curation.weights.torch_file import read_arrays
@@ -175,7 +175,6 @@ class CraftTextArea:
 
 
 def _craft_by_torch(state: Mapping[str, Any], device: str) -> Callable[[NDArray[np.uint8]], NDArray[np.float32]]:
-    ensure_torchvision()
     import torch
     from easyocr import craft
 

@@ -14,7 +14,6 @@ from numpy.typing import NDArray
 from curation.errors import CannotScore
 from curation.scorers.speech.silero import RATE
 from curation.scorers.transcript.writing import WORD, Writing, are_close, script_of
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 
 _TOKENS_PER_S = 60  # ends a loop early; synthesized Telugu takes up to 31, and Malayalam 44
@@ -49,7 +48,6 @@ class Whisper:
     """Any model in the format of `WhisperForConditionalGeneration`."""
 
     def __init__(self, *, weights: Sequence[Path], name: str = "whisper", device: str = "cpu") -> None:
-        ensure_torchvision()
         from transformers import AutoConfig, WhisperForConditionalGeneration, WhisperProcessor
         from transformers.utils import logging
 

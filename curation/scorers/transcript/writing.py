@@ -31,12 +31,12 @@ class Writing(NamedTuple):
         return f"{self.language} {self.script}" if self.script else self.language
 
     @classmethod
-    def parse(cls, text: str) -> "Writing":
+    def parse(cls, text: str) -> Writing:
         """The inverse of `str`."""
         return cls(*text.split())
 
     @classmethod
-    def of(cls, text: str, language: str) -> "Writing":
+    def of(cls, text: str, language: str) -> Writing:
         """With the script of most letters of the text."""
         letters = Counter(filter(None, (script_of(character, language) for character in text)))
         variants = Counter({name: letters.pop(name) for name in _CHINESE_CHARSETS if name in letters})
@@ -44,7 +44,7 @@ class Writing(NamedTuple):
         script = _commonest(letters)
         return cls(language, _commonest(variants) if script == _HAN else script)
 
-    def differs_from(self, video: "Writing") -> bool:
+    def differs_from(self, video: Writing) -> bool:
         has_other_script = None not in (self.script, video.script) and self.script != video.script
         return self.language != video.language or has_other_script
 

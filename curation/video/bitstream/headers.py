@@ -29,11 +29,11 @@ class Counter:
     value: int
     bits: int
 
-    def since(self, earlier: "Counter") -> int:
+    def since(self, earlier: Counter) -> int:
         """How far it has advanced."""
         return (self.value - earlier.value) % (1 << self.bits)
 
-    def is_before(self, other: "Counter") -> bool:
+    def is_before(self, other: Counter) -> bool:
         """Whether it is the smaller of two counts that are close."""
         return self.since(other) > 1 << (self.bits - 1)
 
@@ -100,7 +100,7 @@ class Headers:
             nals = [*sets, *nal_units.split(packet, self._length_size)]
             self._note_sets(nals)
             return self._h264(nals) if self._codec == "h264" else self._hevc(nals)
-        except (ValueError, LookupError):
+        except ValueError, LookupError:
             return None
 
     def _note_sets(self, nals: list[bytes]) -> None:

@@ -83,7 +83,7 @@ class BFrameReferences:
                         self._slice(bits, slice_type, kind == H264_IDR, nal[0] & 0x60 != 0)
             if len(kinds) > 1:
                 raise ValueError("pictures of B- and other slices are left out in part")
-        except (ValueError, LookupError):
+        except ValueError, LookupError:
             self.optional = False
         return True in kinds
 
@@ -118,7 +118,7 @@ class BFrameReferences:
             while len(self._is_b) > max(1, sps.most_references):
                 del self._is_b[next(iter(self._is_b))]
 
-    def _list(self, changes: list[int], count: int, pps: "_Pps", frame_num: int) -> list[int]:
+    def _list(self, changes: list[int], count: int, pps: _Pps, frame_num: int) -> list[int]:
         """Reference list 0 of a P-slice, as frame_nums (8.2.4.2.1 and 8.2.4.3.1)."""
         modulus = 1 << pps.sps.frame_num_bits
         chosen, number = [], frame_num
@@ -289,7 +289,7 @@ def after_losses(packets: Iterable[av.Packet], extradata: bytes | None) -> Itera
                         yield packet.pts
                     before = number
             nals = []
-    except (ValueError, av.error.FFmpegError):
+    except ValueError, av.error.FFmpegError:
         return
 
 

@@ -5,8 +5,6 @@ tensors saved for the backward pass are counted as PyTorch itself does them, wit
 is small enough to be run in less time than that takes is run.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@ own streams (data/randomness.py), so a sample is trained on the same way whereve
 All that costs CPU time is in `Encoder.arrays`, which the decoding processes run. Frames reach the device as uint8.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

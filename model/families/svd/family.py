@@ -1,7 +1,5 @@
 """SVD as the engine sees it. Each method leads to the file that does the work."""
 
-from __future__ import annotations
-
 import copy
 import json
 import math

@@ -5,8 +5,6 @@ text-to-video model they start from, orbits read one more scalar. The added weig
 the network computes exactly what it did before.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

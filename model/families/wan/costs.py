@@ -1,7 +1,5 @@
 """What a step of Wan costs. All blocks are the same, so a network of one block is counted, with fake tensors."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Sequence

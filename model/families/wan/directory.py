@@ -1,7 +1,5 @@
 """What a model directory of Wan says about itself, read without its weights."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """From loaded samples to what Wan's loss takes. Like Wan's own code, it uses the mean of the latents' posterior."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -8,8 +8,6 @@ The engine's noise level is sigma = t / (1 - t). Its log-normal distribution mak
 of s is `p_mean` = ln s.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

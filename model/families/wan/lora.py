@@ -12,7 +12,6 @@ from typing import Any
 from torch import Tensor
 from torch.utils.hooks import RemovableHandle
 
-from curation.weights.compat import ensure_torchvision
 from model.network.weight_files import read_metadata, read_weights, write_weights
 from model.tasks.lora_files import DIFFUSERS_FILE, LoraError
 from model.training.run_file.config import Expert, LoraConfig
@@ -102,7 +101,6 @@ def read_adapters(path: Path) -> Adapters:
     Raises:
         LoraError, CheckpointError: it cannot be read, or has more than low-rank pairs.
     """
-    ensure_torchvision()
     from diffusers import WanPipeline
 
     file, stored = _file_of(path), {}

@@ -1,7 +1,5 @@
 """The parts of a Wan model: reading them, writing them, and sampling through diffusers' pipelines."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -13,7 +11,6 @@ from PIL import Image
 from torch import Tensor
 from torch.utils.hooks import RemovableHandle
 
-from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
 from model._device import available_memory
 from model.errors import SamplingError
@@ -89,7 +86,6 @@ class WanModel:
             ModelDirectoryError: it is incomplete, or not one of the models that are covered.
         """
         check_covered(folder)
-        ensure_torchvision()
         scheduler, tokenizer = _files.read_scheduler(folder / "scheduler"), _files.read_tokenizer(folder / "tokenizer")
         experts = _experts(folder, expert)
         name = _files.TRANSFORMERS[expert if experts else "high_noise"]
@@ -109,7 +105,6 @@ class WanModel:
     def without_weights(cls, folder: Path, expert: Expert = "high_noise") -> WanModel:
         """Build the networks of a directory on the meta device, to count them. Raises ModelDirectoryError."""
         check_covered(folder)
-        ensure_torchvision()
         from diffusers import AutoencoderKLWan, WanTransformer3DModel
         from transformers import CLIPVisionConfig, CLIPVisionModel, UMT5Config, UMT5EncoderModel
 

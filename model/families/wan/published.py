@@ -3,8 +3,6 @@
 The settings are those of the repositories Wan-Video/Wan2.1 and Wan-Video/Wan2.2.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Sample a model directory of Wan with its LoRAs. What is not given is as it was trained, or as its makers have it."""
 
-from __future__ import annotations
-
 import gc
 import shlex
 import warnings

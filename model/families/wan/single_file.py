@@ -17,7 +17,6 @@ import torch
 from safetensors import SafetensorError, safe_open
 from torch import Tensor
 
-from curation.weights.compat import ensure_torchvision
 from model.errors import ModelDirectoryError
 from model.families.wan._files import TRANSFORMERS, without_progress_bars
 from model.families.wan.directory import INDEX, boundary_of, check_complete, check_covered, not_covered, part_names
@@ -54,7 +53,6 @@ def refuse_single_file(path: Path) -> None:
 
 def convert_file(path: Path, base: Path, target: Path, dtype: torch.dtype) -> None:
     """Write a model directory that is `base` with this transformer. Raises ModelDirectoryError."""
-    ensure_torchvision()
     from diffusers import WanTransformer3DModel
 
     check_covered(base)

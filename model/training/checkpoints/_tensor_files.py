@@ -10,8 +10,6 @@ every record of an archive a CRC-32, which `torch.load` ignores. It is checked h
 DCP's reader also unpickles `.metadata` as it is, which would let somebody else's run execute code.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import logging

@@ -4,8 +4,6 @@ Tensors are saved under their full names with their place in the whole, so a che
 ranks. There is no state of data or random numbers to save: both are functions of the step (data/).
 """
 
-from __future__ import annotations
-
 import glob
 import logging
 import os

@@ -4,8 +4,6 @@ A checkpoint exists from the moment at which its manifest is written until that 
 disk, a mounted bucket and an object store hold the same files, and a run can be copied between them.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """`result.json` beside a stage's result says how that was trained, also after its checkpoints are deleted."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """One life of a run's ranks, under any launcher: how it begins, how far it gets, and what it leaves when it ends."""
 
-from __future__ import annotations
-
 import logging
 import os
 import secrets

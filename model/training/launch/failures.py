@@ -51,7 +51,7 @@ class CompilerFailed(Exception):
     """The compiler or its code has ended an attempt. The launch's later attempts run that stage uncompiled."""
 
     @classmethod
-    def of(cls, stage: str, error: BaseException) -> "CompilerFailed":
+    def of(cls, stage: str, error: BaseException) -> CompilerFailed:
         """Return one that names the stage, the error and the way out."""
         way_out = "A launcher's next attempt runs the stage uncompiled; otherwise set compute.compile: false"
         return cls(f"{cls.opening(stage)} {describe(error)}. {way_out}")
@@ -121,21 +121,9 @@ def _first_cause(error: BaseException) -> BaseException:
 
 
 # ----------------------------------------------------------------------------------------------------------------------
-# Which compilers cannot be trusted, and which errors of a step are the compiler's.
+# Which errors of a step are the compiler's.
 
-# On a GPU, torch 2.10 corrupts the gradient of a convolution's bias to which a time embedding is added, as in every
-# residual block (https://github.com/pytorch/pytorch/issues/190796).
-_LEAST_TORCH_ON_GPUS = "2.11"
 _RUNS_COMPILED_CODE = ("torch._inductor", "torch._functorch._aot_autograd")
-
-
-def why_not_compile(device: torch.device, *, has_failed: bool) -> str | None:
-    """Return why a stage must run uncompiled, if it must. `has_failed`: its compiler has ended an earlier attempt."""
-    if has_failed:
-        return "the compiler has ended an earlier attempt"
-    if device.type == "cuda" and torch.__version__ < _LEAST_TORCH_ON_GPUS:  # torch compares it as a version
-        return f"compute.compile needs torch {_LEAST_TORCH_ON_GPUS} or newer for correct gradients on a GPU"
-    return None
 
 
 def unwrapped(error: Exception) -> Exception:

@@ -5,8 +5,6 @@ keeps the file. A rank that fails leaves its cause in `OUTPUT/fault.json`. A kil
 by whoever comes next: the next attempt's first rank, or Ray's driver.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import secrets

@@ -4,8 +4,6 @@ A rank that cannot get its data does not leave at once: the others would be stuc
 save. It repeats its last micro-batch until the ranks next agree, and then all abandon the step together.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import time

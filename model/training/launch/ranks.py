@@ -1,7 +1,5 @@
 """Process groups and devices: one process alone, or what torchrun (or Ray Train) has started."""
 
-from __future__ import annotations
-
 import logging
 import os
 import resource

@@ -6,8 +6,6 @@ does not return. So this pass exchanges nothing, and the ranks then tell each ot
 The pass is of the largest bucket. A compiled stage also tries all others, since each shape is compiled for itself.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import replace

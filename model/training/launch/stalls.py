@@ -4,8 +4,6 @@ A thread of each rank publishes how far the rank has come. It uses the process g
 ranks are blocked. The first rank watches all of them, and the others watch the first.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

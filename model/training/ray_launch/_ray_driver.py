@@ -4,8 +4,6 @@ Each attempt is a Ray Train run of its own. Ray Train's retries cannot tell one 
 cannot leave out a node.
 """
 
-from __future__ import annotations
-
 import io
 import logging
 import os

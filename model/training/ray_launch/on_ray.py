@@ -1,7 +1,5 @@
 """Training on a Ray cluster, with Ray Train."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

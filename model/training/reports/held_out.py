@@ -5,8 +5,6 @@ step or the ranks. So two results differ only by the weights. Each clip gets one
 stage's distribution, which makes the mean an estimate of the training loss without dropout.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import math

@@ -1,7 +1,5 @@
 """Numbers of a run: a line on the console now and then, one JSON line per step, and TensorBoard."""
 
-from __future__ import annotations
-
 import json
 import logging
 import math

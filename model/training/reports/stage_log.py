@@ -1,7 +1,5 @@
 """What the first rank writes while a stage trains: its metrics, each step's clips, and how far it has come."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 Its own step cannot go back, but a resumed run's does. So each stage's metrics are drawn against `STAGE/step`.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import logging
 import math

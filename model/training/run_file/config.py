@@ -4,8 +4,6 @@ A run is a chain of stages, each starting from the weights of the last. The stag
 (presets.py); a configuration file names a preset and changes what it wants (config_file.py).
 """
 
-from __future__ import annotations
-
 from dataclasses import field, replace
 from pathlib import PurePath
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """Configuration files: YAML in, a checked `TrainConfig` out, and templates that explain themselves."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import math

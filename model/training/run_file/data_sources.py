@@ -1,7 +1,5 @@
 """The exports that a run file names, and the same run with other folders in their place."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable

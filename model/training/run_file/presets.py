@@ -5,8 +5,6 @@ published, and chosen here: batch and learning rate of the image stages (those o
 images, warm-up, AdamW's betas and weight decay, clipping. Noise of orbit and camera stages: that of image-to-video.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from model.training.run_file.config import LoraConfig, StageConfig

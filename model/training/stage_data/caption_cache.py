@@ -1,7 +1,5 @@
 """A run's captions, encoded once for all ranks and stages. Like latents, each is keyed by what it was made of."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -58,7 +56,7 @@ class CaptionCache:
         name = self._files[digest]
         try:
             return load(read_file(self._run / name))["tokens"]
-        except (FileNotFoundError, SafetensorError, KeyError):
+        except FileNotFoundError, SafetensorError, KeyError:
             log.warning("%s is missing or damaged, so its caption is encoded again", self._run / name)
             remove_files(self._run, [self._files.pop(digest)])
             return None

@@ -1,7 +1,5 @@
 """A rank's micro-batches, read so that neither a dead decoding process nor a stuck read costs the run its steps."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 import queue

@@ -1,7 +1,5 @@
 """Refuse latents that another autoencoder made: a model would train on them without an error, and decode to noise."""
 
-from __future__ import annotations
-
 import json
 import math
 

@@ -1,7 +1,5 @@
 """A run keeps its data: `OUTPUT/data.json` records a version of each export, and the run holds it in the dataset."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging
@@ -71,9 +69,9 @@ class RunData:
             for each in record["exports"]:
                 source = DataSource._make(each[key] for key in DataSource._fields)
                 self.pins[source] = Pin._make(each[key] for key in Pin._fields)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             pass  # a new run, or one of an earlier release
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise DataError(f"{self._output.url(FILE)} is damaged; restore it, or delete it") from None
 
     def pinned(self, config: TrainConfig) -> TrainConfig:
@@ -307,7 +305,7 @@ class DataWatch:
 def _last_removal(latents: str) -> bytes:
     try:
         return InputStorage(latents).read(LATENTS_CHANGED)
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return b""
 
 

@@ -1,7 +1,5 @@
 """The samples of one stage: selected, sorted into shapes, ordered."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The shards of a stage, opened; the shards that its run holds out; and whether a checkpoint was trained on them."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections.abc import Iterator, Sequence

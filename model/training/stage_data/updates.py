@@ -4,8 +4,6 @@ The trainer cannot export, so `clipmill export --update` does, in a process of i
 record says that its dataset has changed. Kept versions, and shards away from their dataset, stay as they are.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import shlex
@@ -38,7 +36,7 @@ _EXPORT = [sys.executable, "-P", "-m", "pipelines.commands.main", "export"]
 _POLL_S = 1.0
 _NEARLY_AS_LARGE = 0.8  # of the area: models round a size in different ways
 
-Steps = Generator[bool, None, None]
+Steps = Generator[bool]
 """Work that yields True about once a second, so that ranks can wait for it together. Closing it ends the work."""
 
 

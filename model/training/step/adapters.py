@@ -1,7 +1,5 @@
 """An existing LoRA, as the start of the adapters that a stage trains."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Which updates are not applied: those that are not finite, and those whose gradient is far above the recent ones."""
 
-from __future__ import annotations
-
 import json
 import logging
 import math

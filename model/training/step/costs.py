@@ -1,7 +1,5 @@
 """What a stage asks of its ranks, as numbers: the memory, the arithmetic and the traffic of any layout."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """From loaded samples to what a family's loss takes. Every random number comes from the sample's own streams."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext

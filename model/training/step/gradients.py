@@ -1,7 +1,5 @@
 """The gradients of one update: accumulated over micro-steps, summed over ranks, clipped."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any

@@ -11,8 +11,6 @@ Of all layouts that fit the memory, the best is the first by these criteria, in 
 With `compute.exact`, results must not depend on the hardware, so only the decoding processes follow it.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

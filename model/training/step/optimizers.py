@@ -1,7 +1,5 @@
 """What updates the weights: the optimizers, and the average."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager

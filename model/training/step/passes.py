@@ -1,7 +1,5 @@
 """One rank's part of an update: a forward and a backward pass for each micro-batch, with the gradients added up."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 Order matters: checkpointing first (inside the block), then compilation of the block with it, then FSDP2's hooks around.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager

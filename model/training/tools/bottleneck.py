@@ -1,7 +1,5 @@
 """What `validate --measure` has found, as text and as a report: each stage's times, its bottleneck and the remedy."""
 
-from __future__ import annotations
-
 import ctypes.util
 import os
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`clipmill train recipe --from`: the run file that fine-tunes an existing model on one dataset."""
 
-from __future__ import annotations
-
 import math
 import os
 import shlex

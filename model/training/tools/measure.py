@@ -5,8 +5,6 @@ same passes without communication. What a real step takes beyond data, encoders 
 includes waiting for slower ranks.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import json

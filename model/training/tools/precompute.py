@@ -5,8 +5,6 @@ renews the json and the caption of the others, and deletes what is gone. A clip 
 new one goes into the shard with the number of its own. A shard is replaced whole, and only if something in it changes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

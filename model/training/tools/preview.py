@@ -1,7 +1,5 @@
 """`clipmill train preview`: a page with the first samples of each stage, as the loader delivers them."""
 
-from __future__ import annotations
-
 import base64
 import io
 import itertools

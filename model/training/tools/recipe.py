@@ -9,8 +9,6 @@ network mostly predicts the latents and not the noise. Every rank of Muon orthog
 suits only small networks.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """The model that a folder stands for: a run, one of its stages, a stage's LoRA, a saved step or a checkpoint."""
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

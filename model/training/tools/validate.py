@@ -1,7 +1,5 @@
 """`clipmill train validate`: every stage of a run checked against data and memory, without training."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import os

@@ -14,8 +14,6 @@ Only this package reads and writes these files.
 Whoever changes a decision is in a `transaction` from reading it to saving it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -206,7 +204,7 @@ def saved_name(dataset: Dataset, name: str) -> str | None:
         has_rules = job["rules"].keys() & presets.read(name)["rules"].keys() <= saved["rules"].keys()
         has_crop = job["crop"] != "auto" or saved.get("crop") == "auto"
         return job["name"] if job["preset"] == name and has_rules and has_crop else None
-    except (FileNotFoundError, ValueError, AttributeError, KeyError, TypeError):  # no job, or one without a preset
+    except FileNotFoundError, ValueError, AttributeError, KeyError, TypeError:  # no job, or one without a preset
         return None
 
 
@@ -259,7 +257,7 @@ def open_decision(dataset: Dataset, name: str) -> Iterator[tuple[dict[str, Any],
             version = int(file.schema_arrow.metadata.get(b"clipmill_schema", 1))
             record = migrated_decision(read_yaml(file.schema_arrow.metadata[_RECORD]))
             well = all("rule" in entry and "resolved" in entry for entry in record["rules"].values())
-        except (ValueError, AttributeError, KeyError, TypeError):  # Arrow's faults are ValueErrors
+        except ValueError, AttributeError, KeyError, TypeError:  # Arrow's faults are ValueErrors
             well = False
         if version > VERSION:  # no DatasetError: callers would replace it, and lose its manual choices
             raise SchemaError(f"{dataset}: {path} has format version {version}: install a newer clipmill")

@@ -32,7 +32,7 @@ def _has_captioner(dataset: Dataset) -> bool:
     try:
         models = read_yaml(read_migrated(dataset.storage, "job.yaml"))["models"]
         roles = {**PROFILES.get(models.get("profile"), {}), **(models.get("roles") or {})}
-    except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError, AttributeError:
         return False
     chosen = {role: each.get("implementation") if isinstance(each, dict) else each for role, each in roles.items()}
     return any(chosen.get(f"caption_{kind}") not in (None, "off", False) for kind in CAPTIONS)

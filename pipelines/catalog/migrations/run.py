@@ -79,7 +79,7 @@ def _pending(storage: Storage) -> list[Step]:
 def _read(storage: Storage, name: str) -> bytes | None:
     try:
         return storage.read(name)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

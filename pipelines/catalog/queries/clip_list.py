@@ -1,7 +1,5 @@
 """Some clips in an order. A page of them is the merge of each part's first rows, so no process sorts them all."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple

@@ -36,7 +36,7 @@ def tiers(dataset: Dataset, scores: Snapshot) -> list[Tier]:
         return []
     try:
         return [_tier(dataset, scores, preset) for preset in presets.TIERS]
-    except (DatasetError, RulesError):  # whatever opens that decision says what is wrong with it
+    except DatasetError, RulesError:  # whatever opens that decision says what is wrong with it
         return []
 
 

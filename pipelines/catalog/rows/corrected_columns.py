@@ -24,7 +24,7 @@ def read_column_values(dataset: Dataset) -> dict[str, dict[str, Any]]:
         return {row["clip_id"]: json.loads(row["values"]) for row in dataset.read_table(_FILE).to_pylist()}
     except FileNotFoundError:
         return {}
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise SchemaError(f"{dataset}: {_FILE} is damaged; delete it and run `clipmill join` again") from None
 
 
@@ -50,5 +50,5 @@ def fitting(value: Any, kind: pa.DataType) -> Any:
     """Return the value, or None if its column has since been joined again with another type."""
     try:
         return pa.scalar(value, kind).as_py()
-    except (pa.ArrowException, TypeError):
+    except pa.ArrowException, TypeError:
         return None

@@ -37,7 +37,7 @@ def read_scores(dataset: Dataset) -> Measured:
             found.setdefault(row["clip_id"], {})[row["key"]] = json.loads(row["values"])
     except FileNotFoundError:
         pass
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise SchemaError(f"{dataset}: {_FILE} is damaged; delete it and run `clipmill score`") from None
     return found
 

@@ -97,7 +97,7 @@ class Edits:
         self.corrected: frozenset[str] = frozenset()
         self.corrections_stamp: tuple[Any, ...] = ()
 
-    def refresh(self) -> "Edits":
+    def refresh(self) -> Edits:
         """Read the changes that are new. Raises SchemaError for a damaged file."""
         with self._lock:
             listed = self.dataset.storage.stamps("edits")
@@ -135,7 +135,7 @@ class Edits:
             table = pq.ParquetFile(arrow_file(data)).read(_ROWS.names, use_threads=False)
             if table.schema.equals(_ROWS) and _ABOUT in (table.schema.metadata or {}):
                 return table
-        except (ValueError, OSError):
+        except ValueError, OSError:
             pass
         raise SchemaError(f"{self.dataset}: edits/{name} is damaged; restore it, or delete it to lose that one change")
 

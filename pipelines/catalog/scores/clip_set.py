@@ -1,7 +1,5 @@
 """Some of a dataset's clips, by their places. Each kind can be narrowed to the rows of one part."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property

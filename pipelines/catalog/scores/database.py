@@ -1,7 +1,5 @@
 """DuckDB for one snapshot: the relation `sources`, and what queries gather from the parts."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import threading
@@ -129,7 +127,7 @@ def _local_clips(dataset: Dataset, part: ClipPart, folder: str) -> str:
 def _has_renamed_column(path: str) -> bool:
     try:
         written = read_footer(path).schema
-    except (ValueError, OSError):  # whoever reads its rows says what is wrong
+    except ValueError, OSError:  # whoever reads its rows says what is wrong
         return False
     return bool(with_free_names(written).names != written.names)
 

@@ -1,7 +1,5 @@
 """The scores of one part of a dataset's clips: what a function that `Snapshot.map` calls can ask for."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import pickle
@@ -129,7 +127,6 @@ class PartScores:
         self._values: dict[str, np.ndarray] = {}
         self._provenance_of: dict[str, Provenance] = {}
         self._with_models = set[str]()
-        self._durations: _Durations | None = None
 
     # --- scores ---
 
@@ -143,14 +140,11 @@ class PartScores:
         """For each clip 0, or the number of the gate in `gates` that stopped it: (clips,)."""
         return self._without_scores.gate
 
-    @property
+    @cached_property
     def _without_scores(self) -> _Durations:
-        """No `cached_property`: in Python 3.11, all parts would wait for the one that is being read."""
-        if self._durations is None:
-            found = self.results.once("durations", self._read_durations)
-            gates = self.gates or found.gates
-            self._durations = _Durations(found.us, recoded(found.gate, found.gates, gates), gates)
-        return self._durations
+        found = self.results.once("durations", self._read_durations)
+        gates = self.gates or found.gates
+        return _Durations(found.us, recoded(found.gate, found.gates, gates), gates)
 
     def _read_durations(self) -> _Durations:
         stored = self.shared(PartScores._durations_table)

@@ -1,7 +1,5 @@
 """A call on one part of a snapshot, which can be sent to another process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar

@@ -5,8 +5,6 @@ begin like a wanted one, and the counts add up. So a float32 takes two passes, h
 keys are stored in order, so a later search looks only at those near the wanted ranks.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -37,7 +37,7 @@ class Provenance:
     examples: dict[str, str] = field(default_factory=dict)  # of each such word, the first message in order
     without_audio: int = 0  # no value, and no failure either
 
-    def add(self, other: "Provenance") -> None:
+    def add(self, other: Provenance) -> None:
         self.scored += other.scored
         self.failed += other.failed
         self.without_audio += other.without_audio

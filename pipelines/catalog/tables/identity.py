@@ -26,5 +26,5 @@ def dataset_id(dataset: Dataset) -> str:
             return storage.url()
     try:
         return str(parse_record(dict, storage.read(ID_FILE), storage.url(ID_FILE))["id"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise DatasetError(f"{storage.url(ID_FILE)} is damaged; restore it, or delete it to get a new id") from None

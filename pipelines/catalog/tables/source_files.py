@@ -1,7 +1,5 @@
 """Which rows of `sources/` count, and their compaction. Only tasks read whole rows."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain
 

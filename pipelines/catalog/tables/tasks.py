@@ -27,7 +27,7 @@ _show: BlockValue[Show] = BlockValue("show", default=_quiet)
 
 def wide_tasks(
     function: Callable[..., _T], calls: Iterable[tuple[Any, ...]], local: Callable[..., _T] | None = None
-) -> Generator[_T, None, None]:
+) -> Generator[_T]:
     """Run `workers.tasks.each` on calls that handle whole rows or vectors, and so need much memory."""
     calls = iter(calls)
     first = list(islice(calls, 2))

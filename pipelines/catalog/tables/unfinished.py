@@ -28,7 +28,7 @@ def read_held(dataset: Dataset) -> Held | None:
     """A damaged file is taken to say that all is still to do. Only a merge changes the clips of a merged dataset."""
     try:
         held = parse_record(Held, dataset.storage.read(HELD), dataset.storage.url(HELD))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except DamagedRecord:
         held = None

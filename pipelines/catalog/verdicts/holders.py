@@ -36,7 +36,7 @@ class Reason:
             values = np.where(self.masked.where[rows] & ~np.isnan(outside), outside, values)
         return self.test(values)
 
-    def of_part(self, rows: slice) -> "Reason":
+    def of_part(self, rows: slice) -> Reason:
         """The same reason for the part with these rows."""
         if self.masked is not None:
             return replace(self, masked=self.masked.of_part(rows))

@@ -117,7 +117,7 @@ class PartChoices:
         """Let people use the dataset again, once its decisions have the choices."""
         self._merged.storage.remove(HELD)
 
-    def _inherit(self, following: Following, video: str, conflicts: "_Conflicts") -> None:
+    def _inherit(self, following: Following, video: str, conflicts: _Conflicts) -> None:
         chosen, parts = following.records[video].chosen, self._parts.get(video, [])
         before = VideoChoices(parts=chosen.parts)
         chosen.parts = [each.chosen for each in parts if each.chosen]

@@ -103,7 +103,7 @@ def additions(members: Sequence[Member], merged: Dataset, schema: pa.Schema) -> 
     """
     try:
         digests = parse_record(dict, merged.storage.read(NAME), merged.storage.url(NAME))
-    except (FileNotFoundError, DamagedRecord):
+    except FileNotFoundError, DamagedRecord:
         return None
     if schema != merged.clip_schema():
         return None

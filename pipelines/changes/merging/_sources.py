@@ -3,8 +3,6 @@
 DuckDB compares a few columns, and goes to the temporary folder where its memory ends. Only tasks read whole rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 

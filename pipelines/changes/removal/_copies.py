@@ -184,7 +184,7 @@ def _generated(sample: Storage) -> list[str]:
 def _uses_wandb(run: Storage) -> bool:
     try:
         return bool(read_yaml(run.read("config.yaml"))["saving"]["wandb"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return False
 
 

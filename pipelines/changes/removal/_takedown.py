@@ -60,7 +60,7 @@ def record_in(place: Storage, name: str) -> dict[str, Any]:
     """Return a JSON file of a place, or nothing if that is missing or damaged."""
     try:
         return parse_record(dict, place.read(name), place.url(name))
-    except (FileNotFoundError, ValueError, NewerFormat):
+    except FileNotFoundError, ValueError, NewerFormat:
         return {}
 
 

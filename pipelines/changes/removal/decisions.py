@@ -77,7 +77,7 @@ def refresh(dataset: Dataset, shown: str | None, show: Show) -> None:
         show(f"writing the statistics of {name}")
         try:
             write_report(dataset, str(name))
-        except (DatasetError, RulesError):
+        except DatasetError, RulesError:
             for file in (f"statistics/{name}.sources.parquet", f"statistics/{name}.json", "report.html"):
                 storage.remove(file)
     if shown is None:

@@ -36,7 +36,7 @@ def parts_holding(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, list
                 found[place] = None
             elif (uris := uris_to_clear(part, videos)) or part.storage.exists(REMOVAL) or parts_holding(part, videos):
                 found[place] = uris
-        except (OSError, ValueError, ImportError):  # the removal from the other datasets must not depend on it
+        except OSError, ValueError, ImportError:  # the removal from the other datasets must not depend on it
             found[place] = None
     return found
 
@@ -129,7 +129,7 @@ def _with_locations(gone: pa.Array, locations: dict[str, pa.Table], clips: pa.Ta
 def _media_of(place: str) -> set[str]:
     try:
         return media_in_use(Dataset(place))
-    except (OSError, ValueError, ImportError):
+    except OSError, ValueError, ImportError:
         return set()
 
 

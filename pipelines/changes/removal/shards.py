@@ -74,7 +74,7 @@ def _index(storage: Storage, name: str) -> pa.Table | None:
         return None
     try:
         return pq.read_table(data)
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return None
 
 

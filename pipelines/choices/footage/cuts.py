@@ -44,7 +44,7 @@ class Layout(NamedTuple):
                 found.append(_corrected(clip_id, footage, by_id))
         return sorted(found, key=lambda clip: (clip.span, clip.clip_id))
 
-    def changed(self, footages: Mapping[str, str | None]) -> "Layout":
+    def changed(self, footages: Mapping[str, str | None]) -> Layout:
         both = {**self.footages, **footages}
         return Layout(self.stored, {key: value for key, value in both.items() if value is not None})
 

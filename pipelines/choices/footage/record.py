@@ -58,7 +58,7 @@ class Record:
         file = data["file"] and File(*data["file"])
         return cls(_from_data(data["chosen"]), clips, data["change"], data["restated"], file)
 
-    def add(self, other: "Record") -> None:
+    def add(self, other: Record) -> None:
         """Take over another record of the same video."""
         for ours, theirs in ((self.chosen.choices, other.chosen.choices), (self.chosen.cuts, other.chosen.cuts)):
             for name, choices in theirs.items():

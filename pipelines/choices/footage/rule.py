@@ -10,8 +10,6 @@ Time spans of a list can overlap. So that their clips can differ, a choice on ex
 A transcript is not chosen whole: a clip gets the words that are spoken in its frames.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

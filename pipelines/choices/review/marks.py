@@ -154,7 +154,7 @@ def read_cache(dataset: Dataset) -> MarkCache:
         ]
         showing = list(map(_decoded, saved["showing"]))
         return MarkCache(_decoded(saved["searched"]), _decoded(saved["examples"]), templates, showing)
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return MarkCache()
 
 

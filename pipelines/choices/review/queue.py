@@ -78,7 +78,7 @@ class Evidence(NamedTuple):
     is_repaired: bool
 
     @classmethod
-    def of(cls, scores: Snapshot, bounds: Sequence[Bound]) -> "Evidence":
+    def of(cls, scores: Snapshot, bounds: Sequence[Bound]) -> Evidence:
         """Return that for these bounds."""
         is_repaired = any(bound.crop for bound in bounds)
         read_for(scores, _SCORES, is_repaired)

@@ -145,7 +145,7 @@ def described(
     return {"command": shlex.join(command), "note": note, "canStart": can_start}
 
 
-def start(dataset: Dataset, decision: str | None, action: Action) -> "ScoringRun":
+def start(dataset: Dataset, decision: str | None, action: Action) -> ScoringRun:
     """Start the action's command."""
     return ScoringRun(_command(dataset, decision, action), dataset, _ACTIVITIES[action])
 

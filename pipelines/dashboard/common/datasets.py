@@ -51,7 +51,7 @@ def despite_compaction(work: Callable[[], _T]) -> _T:
     for _ in range(_RETRIES):
         try:
             return work()
-        except (ClipsChanged, FileNotFoundError):
+        except ClipsChanged, FileNotFoundError:
             forget_listings()
     return work()
 

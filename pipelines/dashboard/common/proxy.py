@@ -29,7 +29,7 @@ class PublicUrl:
     path: str
 
     @classmethod
-    def parse(cls, text: str) -> "PublicUrl":
+    def parse(cls, text: str) -> PublicUrl:
         """Raises ValueError with the way out."""
         parts = urlsplit(text)
         name = parts.hostname or ""

@@ -50,7 +50,7 @@ class View:
         """The clips that a person has chosen."""
         return self.rule(BY_HAND.name) or Rule(BY_HAND.name)
 
-    def with_rule(self, rule: Rule) -> "View":
+    def with_rule(self, rule: Rule) -> View:
         """The same view with another rule for one score; a rule that restricts nothing goes.
 
         The first percentage extends the other filters, so it is taken among the clips that they keep.

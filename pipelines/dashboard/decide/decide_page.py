@@ -381,7 +381,7 @@ class DecidePage:
                 moved.append((card, edge, bound))
         try:
             shown = edges_html(self.data, self.view, self.what.bounds, [each for *_, each in moved if each], self.link)
-        except (DatasetError, SchemaError):
+        except DatasetError, SchemaError:
             return []
         return [(card, edge, shown[bound.rule.score] if bound else "") for card, edge, bound in moved]
 
@@ -404,7 +404,7 @@ class DecidePage:
             there = await background(self.data.decisions)
             name = self.view.saved
             now = await background(read_decision, self.data.dataset, name) if name in there else None
-        except (DatasetError, OSError):  # a decision that is being replaced, or a store that does not answer
+        except DatasetError, OSError:  # a decision that is being replaced, or a store that does not answer
             return
         if name != self.view.saved:
             return  # the person was faster

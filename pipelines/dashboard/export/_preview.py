@@ -80,7 +80,7 @@ class Preview:
         return formatting.repair_words(record) if record.get("trimmed_s") else ""
 
     @classmethod
-    def of(cls, dataset: Dataset, order: Order, folder: Path) -> "Preview":
+    def of(cls, dataset: Dataset, order: Order, folder: Path) -> Preview:
         """Raises DatasetError if the order cannot be met."""
         record = read_decision(dataset, order.decision)
         clips = record["clips"]

@@ -107,7 +107,7 @@ class LivePage:
         clips = formatting.clip_count(round(clips_per_minute))
         return f"{(s1 - s0) / (t1 - t0):.1f} video-hours per hour, {clips} a minute"
 
-    def _read(self) -> "_Seen":
+    def _read(self) -> _Seen:
         scores, job = self.data.refresh(), read_live(self.data.dataset.storage)
         stages = tuple(COSTS)
         ok, failed, length, *spent = self.data.ask_sources(

@@ -55,7 +55,7 @@ class Confined(Storage):
             raise RunError(f"{path} leads out of the run's folder, and is not shown")
         return path
 
-    def below(self, name: str) -> "Confined":
+    def below(self, name: str) -> Confined:
         return Confined(self.url(name), self._top)
 
 
@@ -81,7 +81,7 @@ class RunFolder:
                 return dict(read_yaml(self.storage.read(name)))
             except FileNotFoundError:
                 continue
-            except (ValueError, TypeError):
+            except ValueError, TypeError:
                 raise self._damaged(name) from None
         return {}
 
@@ -90,7 +90,7 @@ class RunFolder:
         try:
             listed = enumerate(self.config.get("stages", ()), start=1)
             return [Stage(number, str(each["name"]), int(each["steps"])) for number, each in listed]
-        except (KeyError, ValueError, TypeError):
+        except KeyError, ValueError, TypeError:
             raise self._damaged(_RUN_FILES[0]) from None
 
     def stage(self, number: int) -> Stage:
@@ -126,7 +126,7 @@ class RunFolder:
         try:
             exports = self.record("data.json").get("exports", ())
             return [DataVersion._make(str(each[key]) for key in DataVersion._fields) for each in exports]
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             raise self._damaged("data.json") from None
 
     def record(self, name: str) -> dict[str, Any]:

@@ -236,7 +236,7 @@ def read_step(run: RunFolder, stage: Stage, step: int) -> list[StepClip]:
         shards = [line["shards"][number] for number in line["shard"]]
         clips = list(map(StepClip, line["key"], line["loss"], line["sigma"], line["start_s"], shards))
         return sorted(clips, key=lambda clip: -math.inf if clip.loss is None else -clip.loss)
-    except (KeyError, IndexError, TypeError):
+    except KeyError, IndexError, TypeError:
         raise RunError(f"{run.storage.url(name)} is damaged") from None
 
 

@@ -85,7 +85,7 @@ def read_status(run: RunFolder) -> Status:
     try:
         attempts = _attempts(run)
         interruptions = [_interruption(each) for each in attempts if each["outcome"] in ("stopped", "failed")]
-    except (KeyError, ValueError, TypeError, IndexError):
+    except KeyError, ValueError, TypeError, IndexError:
         raise RunError(f"{run.storage.url('attempts.json')} is damaged") from None
     last = attempts[-1] if attempts else {}
     status = Status("running", "", stages, current, interruptions, last.get("ranks"))

@@ -73,7 +73,7 @@ def _encoded_rows(storage: Storage, stem: str) -> pa.Table | None:
         data = storage.read(stem + INDEX)
         rows = pq.ParquetFile(arrow_file(data)).read(_COLUMNS, use_threads=False)
         rows = rows.filter(pc.is_valid(rows[KEY]))
-    except (OSError, ValueError, KeyError):  # gone, damaged, or of a release without keys
+    except OSError, ValueError, KeyError:  # gone, damaged, or of a release without keys
         return None
     rows = rows.append_column("stem", pa.repeat(stem, len(rows)))
     return rows.append_column("id", pa.repeat(shard_id(data), len(rows)))

@@ -6,8 +6,6 @@ parts, `groups.json` records which shards each group gave, so that an export wit
 groups that have not changed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import Counter

@@ -125,7 +125,7 @@ def _complete(
         table = pq.read_table(arrow_file(index))
         metadata = table.schema.metadata or {}
         entry: dict[str, Any] = json.loads(metadata.get(b"clipmill_shard", b"{}"))
-    except (ValueError, OSError):  # it is in memory: nothing else than damage
+    except ValueError, OSError:  # it is in memory: nothing else than damage
         return None
     if entry.pop("errors", 1) or size != entry["filesize"]:
         return None
@@ -214,7 +214,7 @@ def _selected_by(values: dict[str, Any]) -> dict[str, Any]:
 _READ_BYTES = 64 << 20  # media fetched at once: enough to keep an object store busy, little enough for memory
 
 
-def fetch(dataset: Dataset, samples: list[Sample], limits: Limits) -> Generator[bytes | Exception, None, None]:
+def fetch(dataset: Dataset, samples: list[Sample], limits: Limits) -> Generator[bytes | Exception]:
     """Each sample's clip, or why it cannot be had. Re-encodes on all CPUs."""
     only_copies = all(each.delivery.is_stored for each in samples)
     deliver = partial(_delivered, dataset, limits)

@@ -4,8 +4,6 @@ The card ends with a hash of its own text. One that a person has edited is left 
 beside it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import html
 import json
@@ -258,7 +256,7 @@ def override_of(edited_card: str, current: dict[str, Any]) -> bytes:
     try:
         theirs = read_yaml(edited_card.split("---\n")[1])["configs"]
         configs = [each | {"description": ours["description"]} for each in theirs]
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         configs = [ours]
     return yaml.safe_dump(current | {"configs": configs}, sort_keys=False, default_flow_style=None).encode()
 

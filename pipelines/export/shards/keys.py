@@ -120,7 +120,7 @@ def recorded_keys(storage: Storage, name: str) -> Keys:
     path = f"shards/{name}/{KEYS}"
     try:
         return parse_record(Keys, storage.read(path), storage.url(path))
-    except (FileNotFoundError, DamagedRecord):
+    except FileNotFoundError, DamagedRecord:
         return _keys_in_shards(storage, name)
 
 

@@ -69,7 +69,7 @@ def placed_among(
         data = arrow_file(storage.read(f"{folder}/{name}"))
         try:
             ids = pq.ParquetFile(data).read(["clip_id"], use_threads=False)["clip_id"]
-        except (ValueError, OSError, KeyError):  # damaged: its clips count as new
+        except ValueError, OSError, KeyError:  # damaged: its clips count as new
             return _PLACED.empty_table()
         return pa.table([ids, pa.repeat(int(name.partition(".")[0]), len(ids))], schema=_PLACED)
 
@@ -107,7 +107,7 @@ def _ranges(stems: Sequence[str], root: str) -> Sequence[Sequence[str]]:
         try:
             data = arrow_file(storage.read(f"{stem}.index.parquet"))
             return list(json.loads(pq.read_metadata(data).metadata[SOURCES]))
-        except (ValueError, OSError, KeyError, TypeError):  # of an earlier release, damaged, or just being replaced
+        except ValueError, OSError, KeyError, TypeError:  # of an earlier release, damaged, or just being replaced
             return _ANY_SOURCE
 
     return storage.each(read, stems)

@@ -36,8 +36,6 @@ Running an export again writes the same bytes and skips shards that are complete
 checksums, so that resuming a large export does not read them again.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress

@@ -184,7 +184,7 @@ class Membership(ExitStack):
         elif finding is None and waited_s > ANSWER_S:
             self._note(node, NO_ANSWER)
 
-    def _checked(self, node: RayNode, asked_at: float, answer: "Future[Finding]") -> None:
+    def _checked(self, node: RayNode, asked_at: float, answer: Future[Finding]) -> None:
         if self._over.is_set():  # the marker may have been removed before the node looked for it
             return
         try:
@@ -208,7 +208,7 @@ class Membership(ExitStack):
             self._warn(without_secrets(message))
 
 
-def finding_of(answer: "Future[Finding]", asked_at: float) -> tuple[Finding, str | None]:
+def finding_of(answer: Future[Finding], asked_at: float) -> tuple[Finding, str | None]:
     """Return the result of a check that has just ended, and what is wrong with the node's clock. Raises RayError."""
     try:
         finding = answer.result()

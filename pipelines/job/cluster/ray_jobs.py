@@ -129,7 +129,7 @@ class RayJobs:
                 raise RayUnreachable(f"Ray at {self.address}: {error}") from None
         set_authentication(self.address)
 
-    def _client(self) -> "JobSubmissionClient":
+    def _client(self) -> JobSubmissionClient:
         if self._connected is None:
             from ray.job_submission import JobSubmissionClient
 
@@ -147,7 +147,7 @@ class RayJobs:
         return self._connected
 
     @contextmanager
-    def _asking(self, job: str | None = None) -> Iterator["JobSubmissionClient"]:
+    def _asking(self, job: str | None = None) -> Iterator[JobSubmissionClient]:
         """A client; what goes wrong becomes RayUnreachable or UnknownRayJob."""
         self._prepare()
         from ray.exceptions import RayError
@@ -382,7 +382,7 @@ def _ray_job(details: Any) -> RayJob:
     )
 
 
-def _submit_once_ready(client: "JobSubmissionClient", patience_s: float = 60.0, **job: Any) -> str:
+def _submit_once_ready(client: JobSubmissionClient, patience_s: float = 60.0, **job: Any) -> str:
     """Submit; a cluster that has just started answers before the agent that takes jobs is up, so that is waited for."""
     deadline = time.monotonic() + patience_s
     while True:

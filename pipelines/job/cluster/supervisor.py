@@ -18,7 +18,7 @@ _PR_SET_PDEATHSIG = 1
 
 def supervised(
     command: Sequence[str], environment: Mapping[str, str], patience_s: float, **streams: Any
-) -> "subprocess.Popen[bytes]":
+) -> subprocess.Popen[bytes]:
     """A process that ends as the command does. `terminate()` gives the command `patience_s` before it is killed.
 
     `streams` are `stdout` and `stderr` of `subprocess.Popen`; by default the first is discarded.
@@ -27,7 +27,7 @@ def supervised(
     return _start([sys.executable, "-P", __file__, str(patience_s), *command], environment, **streams)
 
 
-def _start(command: Sequence[str], environment: Mapping[str, str], **streams: Any) -> "subprocess.Popen[bytes]":
+def _start(command: Sequence[str], environment: Mapping[str, str], **streams: Any) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, env=environment, start_new_session=True, preexec_fn=_end_with_parent, **streams)
 
 

@@ -58,7 +58,7 @@ class HeldGpu:
     avoids: frozenset[str]
     reserved: Reserved | None = None
     planned: tuple[str, ...] = ()
-    actors: list["Actor"] = field(default_factory=list)
+    actors: list[Actor] = field(default_factory=list)
     used_at: float = field(default_factory=now)
     counted_at: float = field(default_factory=now)
 
@@ -102,7 +102,7 @@ class Actor:
         name: of its watchdog.
     """
 
-    pool: "ActorPool"
+    pool: ActorPool
     handle: Any
     cpus: float
     gpu: HeldGpu | None = None
@@ -167,7 +167,7 @@ class ActorPool:
     arguments: Any
     least: int
     most: float
-    following: "ActorPool | None"
+    following: ActorPool | None
     waiting: Queue
     doubted: list[Block] = field(default_factory=list)
     actors: set[Actor] = field(default_factory=set)

@@ -45,7 +45,7 @@ class Launcher:
         self._gpus: set[HeldGpu] = set()
         self._indices = count()
 
-    def when_done(self, answer: Any, then: Callable[["Future[Any]"], None]) -> None:
+    def when_done(self, answer: Any, then: Callable[[Future[Any]], None]) -> None:
         """Have the executor's thread call this with Ray's answer. `ray.wait` would cost time for every actor."""
         answer.future().add_done_callback(lambda done: self.answers.put(partial(then, done)))
 
@@ -108,7 +108,7 @@ class Launcher:
         while self._gpus:
             ray.kill(self._gpus.pop().handle)
 
-    def _answered(self, gpu: HeldGpu, answer: "Future[Reserved]") -> None:
+    def _answered(self, gpu: HeldGpu, answer: Future[Reserved]) -> None:
         if gpu not in self._gpus:
             return
         self.has_changed = True
@@ -158,7 +158,7 @@ class Startup:
             answer = actor.handle.load.remote(stage.actor, actor.pool.arguments, stage.limits, actor.name)
             self._launcher.when_done(answer, partial(self._take, actor, self._loaded))
 
-    def _take(self, actor: Actor, then: Callable[[Actor, Any], None], answer: "Future[Any]") -> None:
+    def _take(self, actor: Actor, then: Callable[[Actor, Any], None], answer: Future[Any]) -> None:
         if actor not in actor.pool.actors:
             return
         try:

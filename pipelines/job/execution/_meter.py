@@ -73,7 +73,7 @@ class Meter:
         return [node for node in nodes.values() if node.actors or node.failures or node.set_aside]
 
 
-def _note_stack(stall: Stall, answer: "Future[str]") -> None:
+def _note_stack(stall: Stall, answer: Future[str]) -> None:
     with suppress(RayError):
         stall.stack = answer.result()
 

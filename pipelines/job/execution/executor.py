@@ -120,7 +120,7 @@ class Stage:
     batch: int = 1
     wait_s: float = 0.0
     prefetch_threads: int = 0
-    on_cpus: "Stage | None" = None
+    on_cpus: Stage | None = None
     weights: tuple[Any, ...] = ()
     asks_server: bool = False
     servers: int = 0

@@ -121,7 +121,7 @@ class LocalExecutor:
             process = self._processes[connection]
             try:
                 answer = process.child.connection.recv()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 del self._processes[connection]
                 self.meter.forget(process.name)
                 yield from self._lost(process)

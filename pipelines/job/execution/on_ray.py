@@ -46,7 +46,7 @@ _LOSSES = 20  # of the nodes that one item was on, before it is taken to be what
 _PEAK = 1.5  # memory at work against memory between two items
 
 
-def _note_memory(pool: ActorPool, answer: "Future[int]") -> None:
+def _note_memory(pool: ActorPool, answer: Future[int]) -> None:
     with suppress(RayError):
         pool.memory = max(pool.memory, _PEAK * answer.result())
 
@@ -256,7 +256,7 @@ class RayExecutor:
     def _expect(self, actor: Actor, answer: Any, then: Callable[..., None], blocks: list[Block] | None = None) -> None:
         self._launcher.when_done(answer, partial(self._take, actor, then, blocks))
 
-    def _take(self, actor: Actor, then: Callable[..., None], blocks: list[Block] | None, future: "Future[Any]") -> None:
+    def _take(self, actor: Actor, then: Callable[..., None], blocks: list[Block] | None, future: Future[Any]) -> None:
         if actor not in actor.pool.actors:
             return
         actor.count_work()
@@ -376,7 +376,7 @@ class RayExecutor:
                 each.ready.remove(other)
                 self._expect(other, other.handle.node.remote(), self._rest)
 
-    def _examined(self, actor: Actor, batches: list[list[Block]], verdict: "Future[watchdog.Verdict | None]") -> None:
+    def _examined(self, actor: Actor, batches: list[list[Block]], verdict: Future[watchdog.Verdict | None]) -> None:
         """The node of an actor that has died has said why, or is lost."""
         actor.pool.batches -= len(batches)
         blocks = [block for batch in batches for block in batch]

@@ -300,7 +300,7 @@ class Workplace(ExitStack):
                 self._show(self._progress)
         return not self._has_failed_to_start
 
-    def _connect(self, attempts: int = connection.START_ATTEMPTS) -> tuple[Metrics, "Membership"]:
+    def _connect(self, attempts: int = connection.START_ATTEMPTS) -> tuple[Metrics, Membership]:
         if self.metrics is None or self.membership is None:
             with waiting(self._progress, "starting Ray" if self._own_machine else "connecting to Ray", self._show):
                 self.enter_context(connection.cluster(self._address, self._spec.resources.cpus, attempts))

@@ -179,7 +179,7 @@ def read_live(storage: Storage) -> LiveJob | None:
         fields = parse_record(dict, storage.read(NAME), storage.url(NAME))
         usage = parse_usage(fields.pop("usage", None))  # a damaged one must not hide the job
         return replace(parse_record(LiveJob, fields, storage.url(NAME)), usage=usage)
-    except (FileNotFoundError, DamagedRecord):
+    except FileNotFoundError, DamagedRecord:
         return None
 
 

@@ -94,7 +94,7 @@ class Pulse:
         except TimeoutError:
             return f"Ray at {self._ray.address}: its dashboard has not answered for {PATIENCE_S:g} s"
 
-    def _ask(self, asked: "Future[str | None]") -> None:
+    def _ask(self, asked: Future[str | None]) -> None:
         try:
             self._ray.cpus_and_gpus()
         except RayUnreachable as error:

@@ -104,7 +104,7 @@ def kept_of(jobs: Jobs, job: str) -> Kept | None:
     try:
         name = jobs.spec(job).decision.name
         saved = read_decision(Dataset(jobs.storage(job).root), name)
-    except (DatasetError, JobError):
+    except DatasetError, JobError:
         return None
     seconds = round(recorded_yield_s(saved), 3)
     return Kept(decision=name, clips=saved["clips"]["kept"], seconds=seconds, candidates=saved["clips"]["candidates"])

@@ -96,11 +96,11 @@ class Record:
                 return bool(turn["ended"] == "succeeded")
         return False
 
-    def but(self, **changes: Any) -> "Record":
+    def but(self, **changes: Any) -> Record:
         """The record with some fields changed."""
         return replace(self, **changes)
 
-    def queued_again(self, action: Action) -> "Record":
+    def queued_again(self, action: Action) -> Record:
         """The record of an ended job that goes into the queue again. How it ended is added to its history."""
         history = [*self.history, {name: getattr(self, name) for name in _OF_A_TURN}]
         waiting = replace(self, wanted="run", launched=False, deaths=0, ended=None, finished=None, message=None)
@@ -121,7 +121,7 @@ def read_record(storage: Storage, name: str) -> Record | None:
     """The record of the dataset `name`; None when it is not the service's job. Raises BadRecord."""
     try:
         record = parse_record(Record, storage.read(NAME), storage.url(NAME), key="version")
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except (DamagedRecord, NewerFormat) as error:
         raise BadRecord(str(error)) from None

@@ -75,7 +75,7 @@ class JobOut(BaseModel):
     only_scoring_failed: bool = Field(default=False, description="It failed to add scores to a finished dataset.")
 
     @classmethod
-    def of(cls, job: Job) -> "JobOut":
+    def of(cls, job: Job) -> JobOut:
         record = job.record
         return cls(
             id=record.id, owner=record.owner, state=job.state, place=job.place, output=job.output,
@@ -181,7 +181,7 @@ class ExportOut(BaseModel):
     notes: list[str] = Field([], description="Judder, silent audio tracks, repeated buckets.")
 
     @classmethod
-    def of(cls, export: Export) -> "ExportOut":
+    def of(cls, export: Export) -> ExportOut:
         plan = export.plan
         return cls(
             trainer=export.order.trainer,

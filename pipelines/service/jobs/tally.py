@@ -45,7 +45,7 @@ class Tally:
     cpu_s: Counter[str] = field(default_factory=Counter)
     lost_s: Counter[str] = field(default_factory=Counter)
 
-    def __add__(self, other: "Tally") -> "Tally":
+    def __add__(self, other: Tally) -> Tally:
         return Tally(*(getattr(self, name) + getattr(other, name) for name in self.__dataclass_fields__))
 
     @property
@@ -69,7 +69,7 @@ class Tallies:
             kept = None if is_rewritten else known.get(name)
             try:
                 parts[name] = kept or (_sources if name.startswith("sources") else _clips)(dataset, name)
-            except (OSError, pa.ArrowInvalid):
+            except OSError, pa.ArrowInvalid:
                 continue
         self._parts[str(dataset)] = parts
         return sum(parts.values(), Tally())

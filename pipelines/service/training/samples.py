@@ -110,7 +110,7 @@ def _check_image(image: bytes) -> None:
         size = open_image(io.BytesIO(image), ("JPEG", "PNG")).size
     except ExtremeImage as error:
         raise JobError(422, f"image: {error}") from None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         size = None
     if size is None or max(size) > _LONGEST_SIDE_PX:
         raise JobError(422, f"image: a JPEG or PNG of at most {_LONGEST_SIDE_PX} pixels a side is needed")

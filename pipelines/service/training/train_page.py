@@ -103,7 +103,7 @@ def _settings(jobs: Jobs, job: Job) -> dict[str, Any]:
     """The service's own folder is left out of the paths, which makes them short."""
     try:
         settings = public(jobs.settings(job.record.id))
-    except (JobError, ValueError):
+    except JobError, ValueError:
         return {}
     return dict(_without_prefix(settings, f"{jobs.root.url()}/")) | {"workers": job.record.workers}
 
@@ -196,7 +196,7 @@ def _lora_files(folder: Path, policy: InputPolicy, depth: int) -> list[Path]:
             return [folder]
         with os.scandir(folder) as entries:
             inner = sorted((Path(each.path), each.is_dir()) for each in islice(entries, _MOST_ENTRIES))
-    except (Forbidden, OSError):
+    except Forbidden, OSError:
         return []
     found = [path for path, is_folder in inner if not is_folder and path.suffix == ".safetensors"]
     for path, is_folder in inner:
@@ -214,7 +214,7 @@ def _model_folders(folder: Path, policy: InputPolicy, depth: int) -> list[Path]:
             return []
         with os.scandir(folder) as entries:
             inner = [each.path for each in islice(entries, _MOST_ENTRIES) if each.is_dir()]
-    except (Forbidden, OSError):
+    except Forbidden, OSError:
         return []
     return [model for path in sorted(inner) for model in _model_folders(Path(path), policy, depth - 1)]
 

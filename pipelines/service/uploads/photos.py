@@ -70,7 +70,7 @@ def store(storage: Storage, name: str, staged: Path) -> str:
         open_image(staged, _FORMATS).close()
     except ExtremeImage as error:
         raise JobError(422, f"{name}: {error}") from None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise JobError(422, f"{name}: it is no image that can be read") from None
     with staged.open("rb") as file:
         if is_animated_webp(file.peek()):
@@ -106,6 +106,6 @@ def without_metadata(photo: bytes, most_px: int | None = None) -> tuple[bytes, s
         image.info = {}
         kind, encoded = "jpeg" if is_jpeg else "png", io.BytesIO()
         image.save(encoded, kind, quality=_JPEG_QUALITY, compress_level=1, **looks)
-    except (OSError, ValueError, SyntaxError):  # Pillow's errors of damaged files
+    except OSError, ValueError, SyntaxError:  # Pillow's errors of damaged files
         raise JobError(422, "it is no image that can be read") from None
     return encoded.getvalue(), f"image/{kind}"

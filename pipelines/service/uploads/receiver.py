@@ -245,7 +245,7 @@ def _writing(job: str, what: str) -> Iterator[None]:
     """Turn the errors of a job's storage into answers."""
     try:
         yield
-    except (FileExistsError, NotADirectoryError, IsADirectoryError):
+    except FileExistsError, NotADirectoryError, IsADirectoryError:
         raise JobError(409, f"{what}: {job} has a file or folder of that name; rename it") from None
     except OSError as error:
         raise JobError(507, f"cannot write {what} into {job} ({error.strerror or error})") from None

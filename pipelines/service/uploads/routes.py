@@ -186,7 +186,7 @@ def _unpacked(body: bytes) -> tuple[dict[str, int], dict[str, bytes]]:
     try:
         head = _Head.model_validate_json(stream.readline())
         return head.sizes, {name: stream.read(min(head.sizes[name], len(body))) for name in head.attached}
-    except (ValidationError, KeyError):
+    except ValidationError, KeyError:
         raise JobError(400, "the body does not begin with the list of files") from None
 
 

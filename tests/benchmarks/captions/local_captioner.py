@@ -21,7 +21,6 @@ import torch
 
 from curation.scorers.captions.local import finished, question
 from curation.scoring.finished_clip import FinishedClip
-from curation.weights.compat import ensure_torchvision
 from curation.weights.registry import choose, load
 from tests.benchmarks.harness import new_parser, timed
 from tests.curation.scorers.loaded_models import Scorers
@@ -135,7 +134,6 @@ def our_stage() -> Scorers:
 
 @functools.cache
 def plain_model() -> tuple[Any, Any]:
-    ensure_torchvision()
     from transformers import AutoModelForImageTextToText, AutoProcessor
 
     return AutoProcessor.from_pretrained(MODEL), AutoModelForImageTextToText.from_pretrained(MODEL, dtype=torch.float32)

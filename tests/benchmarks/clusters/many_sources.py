@@ -74,7 +74,7 @@ def prepare_as_long_list(spec: Spec):
         return Dataset(open_output(spec).root), prepare(spec)
 
 
-def work(path: Path, out: Path, answers: "SimpleQueue[str]") -> None:
+def work(path: Path, out: Path, answers: SimpleQueue[str]) -> None:
     """One case; says what it took."""
     times, began = {}, time.process_time()
 

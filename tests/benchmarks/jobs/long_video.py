@@ -46,7 +46,7 @@ class Times(NamedTuple):
     machine_s: float
 
     @classmethod
-    def now(cls) -> "Times":
+    def now(cls) -> Times:
         machine, children = psutil.cpu_times(), resource.getrusage(resource.RUSAGE_CHILDREN)
         return cls(
             time.monotonic(), children.ru_utime + children.ru_stime, machine.user + machine.nice + machine.system
@@ -64,7 +64,7 @@ def usable_s(path: Path) -> float:
             video = container.streams.video[0]
             fits = min(video.width, video.height) >= 720 and container.streams.audio
             return min(_PIECE_S, (container.duration or 0) // av.time_base) if fits else 0
-    except (av.error.FFmpegError, IndexError):
+    except av.error.FFmpegError, IndexError:
         return 0
 
 

@@ -166,7 +166,7 @@ class _Child:
                 return "hung"
             answer: tuple[str, str | None, int] = self._pipe.recv()
             return answer
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             self._process.join(5)
             return f"died (exit code {self._process.exitcode})"
 

@@ -29,7 +29,6 @@ import numpy as np
 import torch
 
 from curation.video.clip_frames import sample_clip
-from curation.weights.compat import ensure_torchvision
 from tests.benchmarks.harness import new_parser
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_video_blip
 from tests.media import film
@@ -194,7 +193,6 @@ def main(argv: Sequence[str] | None = None) -> None:
     asked = parser.parse_args(argv)
     tiny = asked.size == "tiny"
     count = asked.clips or (3 if tiny else 64)
-    ensure_torchvision()
     print(f"{count} clips of {CLIP_S} s on {asked.device}, {asked.size} sizes")
     print(f"{'model':20s} {'clips/s bf16':>12s} {'fp32':>8s} {'GB':>6s} {'difference':>11s} {'model share':>12s}")
     with tempfile.TemporaryDirectory() as folder:

@@ -21,7 +21,6 @@ from torch.utils._pytree import tree_leaves, tree_map_only
 from curation.scorers.captions import _json_answer, _vlm
 from curation.scorers.captions.asking import Question, TimedFrames
 from curation.scorers.captions.local import working_memory_gb
-from curation.weights.compat import ensure_torchvision
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import load
 from pipelines.spec import parse_spec
@@ -127,7 +126,6 @@ def scorers() -> None:
 
 def main() -> None:
     new_parser(__doc__).parse_args()
-    ensure_torchvision()
     scorers()
     with tempfile.TemporaryDirectory() as folder:
         captioner(wide_qwen(Path(folder)))

@@ -46,7 +46,7 @@ class Rated(NamedTuple):
     ratings: np.ndarray
     photos: np.ndarray
 
-    def take(self, which: np.ndarray) -> "Rated":
+    def take(self, which: np.ndarray) -> Rated:
         return Rated(self.scores[which], self.ratings[which], self.photos[which])
 
 

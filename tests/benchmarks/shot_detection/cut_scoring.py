@@ -39,7 +39,7 @@ class Counts:
     missed: int = 0
     surplus: int = 0
 
-    def __add__(self, other: "Counts") -> "Counts":
+    def __add__(self, other: Counts) -> Counts:
         return Counts(self.hit + other.hit, self.missed + other.missed, self.surplus + other.surplus)
 
     @property

@@ -13,8 +13,6 @@ planted threshold on the one, and nothing on the other.
 The published figures are of `--useless static`, with 600 clips, three seeds and 24 held-out clips for each axis.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -9,7 +9,6 @@ from typing import Any
 import numpy as np
 import torch
 
-from curation.weights.compat import ensure_torchvision
 from model._autoencoder import Autoencoder
 from model.video_io import from_bytes, to_bytes
 
@@ -53,7 +52,6 @@ def reconstruct(autoencoder: Autoencoder, frames: np.ndarray) -> np.ndarray:
 
 
 def _network() -> Any:
-    ensure_torchvision()
     from diffusers import AutoencoderKL
 
     return AutoencoderKL(

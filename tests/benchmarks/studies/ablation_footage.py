@@ -187,7 +187,7 @@ def _write_run_file(
 
 
 def _run(title: str, folders: Sequence[Path], load: Load, at_once: int) -> None:
-    def start(_action: str, folder: Path, _place: int) -> "subprocess.Popen[bytes]":
+    def start(_action: str, folder: Path, _place: int) -> subprocess.Popen[bytes]:
         command = [sys.executable, "-m", "tests.benchmarks.studies.ablation_run", str(folder)]
         with (folder / "log.txt").open("ab") as log:
             return subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)

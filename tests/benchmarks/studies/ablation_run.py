@@ -56,7 +56,7 @@ def main(folder: Path) -> None:
 
 
 @contextmanager
-def _training(folder: Path) -> Iterator["subprocess.Popen[bytes]"]:
+def _training(folder: Path) -> Iterator[subprocess.Popen[bytes]]:
     trainer = subprocess.Popen([*CLIPMILL, "train", str(folder / "run.yaml")])
     try:
         yield trainer

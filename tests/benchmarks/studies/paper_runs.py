@@ -5,7 +5,6 @@ from pathlib import Path
 
 import torch
 
-from curation.weights.compat import ensure_torchvision
 from model.conditioning.haar import HaarAutoencoder
 from model.conditioning.image import OpenClipImageEncoder
 from model.conditioning.text import OpenClipTextEncoder
@@ -86,7 +85,6 @@ class Runs:
 
 
 def untrained_model():
-    ensure_torchvision()
     from open_clip import CLIP
 
     torch.manual_seed(0)

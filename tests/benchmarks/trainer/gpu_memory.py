@@ -8,8 +8,6 @@ after every large operation. Attention is a fused kernel and group norm copies c
 that would stay on the host count too. Left out: the CUDA context, kernel workspaces and allocator fragmentation.
 """
 
-from __future__ import annotations
-
 import gc
 import tempfile
 import weakref
@@ -25,7 +23,6 @@ from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensor, FakeTensorMode
 from torch.utils._pytree import tree_leaves
 
-from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
 from model.conditioning.image import TransformersImageEncoder
 from model.conditioning.latents import KLAutoencoder
@@ -76,7 +73,6 @@ class PeakMemory(WithoutData):
 
 def svd_xt(mode: FakeTensorMode) -> VideoModel:
     """All parts at their published sizes, in float32."""
-    ensure_torchvision()
     from diffusers import AutoencoderKLTemporalDecoder
     from transformers import CLIPVisionConfig, CLIPVisionModelWithProjection
 

@@ -12,8 +12,6 @@ Each step is a process of its own, so that one set of weights is in memory at a 
 that everything fits together, and nothing of quality. Needs 19 GB of disk.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time
@@ -22,11 +20,8 @@ from pathlib import Path
 import torch
 from torch import nn
 
-from curation.weights.compat import ensure_torchvision
 from tests.benchmarks.harness import new_parser, peak_gib, timed
 from tests.model.tasks import published_directory
-
-ensure_torchvision()
 
 VAE = {"block_out_channels": (128, 256, 512, 512), "layers_per_block": 2, "sample_size": 768}
 VISION = {

@@ -14,8 +14,6 @@ by autocast (as accelerate does), torch's AdamW. Both get the same latents; only
 transformers, and its figure is from before recomputation.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics
@@ -39,9 +37,6 @@ from tests.model.data.small_dataset import order_over, shard_of_samples
 
 
 def diffusers_unet(config: UNetConfig) -> Any:
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from diffusers import UNetSpatioTemporalConditionModel
 
     values = {k: v for k, v in config.to_diffusers().items() if not k.startswith("_") and k != "norm_eps"}

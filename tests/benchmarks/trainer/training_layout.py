@@ -9,8 +9,6 @@ run, and the others count as the first. `--peak` also follows the memory as `gpu
 `host`: a network of full depth and 32 channels, on so few pixels that its arithmetic hardly counts, in 32 fake ranks.
 """
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Iterator
@@ -31,7 +29,6 @@ from torch.testing._internal.distributed.fake_pg import FakeStore
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
-from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
 from model.conditioning.haar import HaarAutoencoder
 from model.conditioning.latents import KLAutoencoder
@@ -76,7 +73,6 @@ class Traffic(TorchDispatchMode):
 
 
 def published_model(without_data: AbstractContextManager[Any]) -> VideoModel:
-    ensure_torchvision()
     from diffusers import AutoencoderKLTemporalDecoder
     from transformers import CLIPTextConfig, CLIPTextModel
 

@@ -13,26 +13,20 @@ largest difference of their outputs relative to the largest output.
 The published figure is of `--repeats 3 --dtype fp32 --tokens 1`, on one thread.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import time
 from typing import Any
 
 import torch
+from diffusers import UNetSpatioTemporalConditionModel
 from torch import Tensor, nn
 from torch._subclasses.fake_tensor import FakeTensorMode
 
-from curation.weights.compat import ensure_torchvision
 from model.network.activation_memory import ActivationBytes, count_activations
 from model.network.unet import UNetConfig, VideoUNet
 from tests.benchmarks.harness import new_parser
 from tests.model.network.random_unets import training_activations
-
-ensure_torchvision()
-
-from diffusers import UNetSpatioTemporalConditionModel  # noqa: E402
 
 MEDIUM = UNetConfig.svd(block_out_channels=(128, 256, 512, 512), num_attention_heads=(2, 4, 8, 8))
 SIZES = {"medium": MEDIUM, "svd": UNetConfig.svd()}

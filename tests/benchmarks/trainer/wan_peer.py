@@ -30,7 +30,6 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from curation.weights.compat import ensure_torchvision
 from model.data.sample import TrainingSample
 from model.families.wan.lora import write_lora
 from model.network.weight_files import read_weights
@@ -74,7 +73,6 @@ def install_peer(folder: Path) -> None:
     subprocess.run([uv, "--quiet", "pip", "install", "--no-deps", "--target", folder, *PEER], check=True)
     os.environ.update(NO_TELEMETRY)
     sys.path.append(str(folder))
-    ensure_torchvision()
 
 
 class Peer:

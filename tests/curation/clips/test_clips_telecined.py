@@ -60,7 +60,7 @@ def _filtered(frames: Sequence[VideoFrame], fps: Fraction, *filters: tuple[str, 
         try:
             while isinstance(each := graph.pull(), VideoFrame):
                 made.append(each)
-        except (av.error.BlockingIOError, av.error.EOFError):
+        except av.error.BlockingIOError, av.error.EOFError:
             pass
     return made
 

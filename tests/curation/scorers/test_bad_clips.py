@@ -29,7 +29,6 @@ from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import Context
-from curation.weights.compat import ensure_torchvision
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import choose, load
 from pipelines.spec import parse_spec
@@ -58,7 +57,6 @@ def _little_work(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def raft(at: Path) -> Scorers:
-    ensure_torchvision()
     from torchvision.models.optical_flow import raft_small
 
     torch.manual_seed(0)

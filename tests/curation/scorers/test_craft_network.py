@@ -11,7 +11,6 @@ from curation.scorers.text.craft_network import craft_on_cpu
 from curation.scorers.text.finder import TextFinder
 from curation.scorers.text.text_area import CraftTextArea
 from curation.scoring.openvino_cpu import openvino
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import CRAFT, read_state
 from curation.weights.unfilled import Unfilled
 from tests.curation.scorers.drawn_text import with_text
@@ -21,7 +20,6 @@ pytestmark = pytest.mark.quick
 
 
 def test_the_maps_are_those_of_the_torch_module() -> None:
-    ensure_torchvision()
     from easyocr import craft
 
     state = {key.removeprefix("module."): value for key, value in read_state(CRAFT.path()).items()}

@@ -12,7 +12,6 @@ from curation.errors import CannotScore
 from curation.scorers.learned_flow.raft import RaftMotion
 from curation.scorers.motion.coarse_flow import CoarseMotion, MotionScore
 from curation.scorers.motion.farneback_torch import FarnebackTorchMotion
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from tests.curation.scorers.camera_moves import camera_move, shifts, times
 from tests.media import film_frames
@@ -70,7 +69,6 @@ def test_clips_of_a_batch_do_not_touch_each_other(flow: FarnebackTorchMotion, st
 @pytest.fixture(scope="module")
 def raft_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A checkpoint in torchvision's published layout, with random weights."""
-    ensure_torchvision()
     from torchvision.models.optical_flow import raft_small
 
     torch.manual_seed(0)

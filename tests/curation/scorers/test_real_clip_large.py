@@ -6,7 +6,6 @@ import torch
 from PIL import Image
 from torch import nn
 
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, load
 from tests.large_models import pull
@@ -21,7 +20,6 @@ TEXTS = ["a taxi in a row of black cars", "a cartoon rabbit on a meadow", "a you
 @pytest.fixture(scope="module")
 def embeddings():
     """Ours and open_clip's, each of three real frames and of their captions."""
-    ensure_torchvision()
     import open_clip
 
     pull("similarity", CLIP)

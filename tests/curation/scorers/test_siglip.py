@@ -6,7 +6,6 @@ import torch
 from safetensors.torch import load_file, save_file
 
 from curation.scorers.duplicates.groups import threshold_of
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, load, name_of
 from tests.curation import tiny_siglip
@@ -48,7 +47,6 @@ def test_weights_that_lack_a_layer_are_refused(weights):
 
 @pytest.mark.long
 def test_the_published_model_agrees_with_transformers_and_tells_shots_apart():
-    ensure_torchvision()
     from transformers import SiglipImageProcessor, SiglipModel
 
     pull("similarity", "siglip2_b16")

@@ -13,7 +13,6 @@ from PIL import Image
 from curation.errors import CannotScore
 from curation.scorers.aesthetic import LaionAesthetic
 from curation.scorers.embedding.clip_embeddings import ClipSimilarity, preprocess
-from curation.weights.compat import ensure_torchvision
 from curation.weights.packaged import WeightsUnavailable
 from tests.curation import tiny_open_clip
 from tests.media import film_frames
@@ -37,7 +36,6 @@ def published(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.parametrize("safe", [True, False], ids=["safetensors", "bin"])
 def test_clip_equals_open_clip_on_the_same_weights(tmp_path: Path, frames: list[np.ndarray], safe: bool) -> None:
-    ensure_torchvision()
     import open_clip
 
     path = tiny_open_clip.folder(tmp_path / "model", tiny_open_clip.CLIP, safe=safe)
@@ -67,7 +65,6 @@ def test_preprocessing_equals_open_clips(published: Path, frames: list[np.ndarra
 
 
 def test_preprocessing_reduces_a_film_of_three_to_two_to_the_same_width() -> None:
-    ensure_torchvision()
     import open_clip
 
     noise = np.random.default_rng(0).integers(0, 256, (480, 720, 3)).astype(np.uint8)
@@ -78,7 +75,6 @@ def test_preprocessing_reduces_a_film_of_three_to_two_to_the_same_width() -> Non
 
 
 def test_weights_run_no_code(tmp_path: Path, published: Path) -> None:
-    ensure_torchvision()
     import open_clip
 
     open_clip.add_model_config(_config(tmp_path, "tiny-clip"))

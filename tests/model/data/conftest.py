@@ -1,7 +1,5 @@
 """The shards that these tests read."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

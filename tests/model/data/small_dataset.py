@@ -1,7 +1,5 @@
 """Shards as the trainer reads them: four frames of 32 pixels a side."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The processes that decode: they change no sample, and end with the trainer."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

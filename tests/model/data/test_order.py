@@ -1,7 +1,5 @@
 """The order of samples: each once an epoch, and the same on any number of ranks."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given

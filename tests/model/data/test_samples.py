@@ -1,7 +1,5 @@
 """What a sample holds: frames, size and caption, of clips and images; and which clips give none."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 

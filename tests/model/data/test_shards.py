@@ -1,7 +1,5 @@
 """Shards and their indexes: what is read, and what is refused by name."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

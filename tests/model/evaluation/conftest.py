@@ -1,7 +1,5 @@
 """A study of three models."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

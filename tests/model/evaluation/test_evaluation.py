@@ -1,7 +1,5 @@
 """FVD with its published network and number, PSNR, and which frames of which videos they look at."""
 
-from __future__ import annotations
-
 import io
 import json
 import os
@@ -17,7 +15,6 @@ import torch
 from click.testing import CliRunner, Result
 
 from curation.weights import published as _published
-from curation.weights.compat import ensure_torchvision
 from curation.weights.unfilled import Unfilled
 from model.commands.evaluate import evaluate
 from model.errors import EvaluationError
@@ -193,7 +190,6 @@ def test_likeness_pairs_videos_by_name(tmp_path: Path) -> None:
 
 def test_lpips_has_the_packages_numbers_and_the_given_backbone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The published backbone is not to be had here: a random one must go to the same places in the network."""
-    ensure_torchvision()
     import lpips
     from torchvision.models import alexnet
 

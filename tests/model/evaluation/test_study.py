@@ -1,7 +1,5 @@
 """The study of human preference: who meets whom, who is asked what, and the ratings from it."""
 
-from __future__ import annotations
-
 import io
 import resource
 import signal

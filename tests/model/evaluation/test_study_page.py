@@ -1,7 +1,5 @@
 """The page on which raters vote, in a real browser."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import torch
 
-from curation.weights.compat import ensure_torchvision
 from model.training.run_file.config import TrainConfig
 from model.training.run_file.config_file import parse_config
 
@@ -28,7 +27,6 @@ _CHANNELS, _IMAGE_WIDTH = 4, 8
 
 def write_wan(folder: Path, version: str = "2.1") -> Path:
     """As published, the text encoder of 2.1 is in float32 and that of 2.2 in bfloat16, and neither says it is tied."""
-    ensure_torchvision()
     from diffusers import AutoencoderKLWan, UniPCMultistepScheduler, WanImageToVideoPipeline, WanPipeline
     from transformers import T5Tokenizer, UMT5Config, UMT5EncoderModel
 

@@ -1,7 +1,5 @@
 """Small networks with random weights everywhere, and inputs for them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import torch

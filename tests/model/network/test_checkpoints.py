@@ -1,7 +1,5 @@
 """Weights in and out, in the three layouts the world has them in."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

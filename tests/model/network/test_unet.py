@@ -1,7 +1,5 @@
 """What the network does with its inputs, how it is prepared for training and sampling, and what it refuses."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from torch import nn

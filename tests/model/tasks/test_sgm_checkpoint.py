@@ -1,7 +1,5 @@
 """Whole generative-models checkpoints: UNet, autoencoders and image encoder in one file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -158,9 +158,6 @@ def test_peft_reads_the_files_and_computes_the_same(adapters, tmp_path, rslora):
     shutil.copytree(adapters / "zooming", tmp_path / "zooming")
     config = json.loads((tmp_path / "zooming" / "adapter_config.json").read_text())
     (tmp_path / "zooming" / "adapter_config.json").write_text(json.dumps(config | {"use_rslora": rslora}))
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from peft import PeftModel
 
     unet = network()
@@ -173,9 +170,6 @@ def test_peft_reads_the_files_and_computes_the_same(adapters, tmp_path, rslora):
 
 
 def test_a_lora_of_all_layers_is_merged_and_read_by_peft_on_diffusers_network(tmp_path):
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from diffusers import UNetSpatioTemporalConditionModel
     from peft import PeftModel
 
@@ -200,9 +194,6 @@ def test_a_lora_of_all_layers_is_merged_and_read_by_peft_on_diffusers_network(tm
 
 @pytest.mark.parametrize("written", ["with metadata", "without", "by older versions"])
 def test_files_in_diffusers_layout_are_read(adapters, tmp_path, written):
-    from curation.weights.compat import ensure_torchvision
-
-    ensure_torchvision()
     from diffusers.loaders import StableDiffusionLoraLoaderMixin
     from diffusers.utils import convert_state_dict_to_diffusers
 

@@ -32,7 +32,7 @@ def published(tmp_path_factory):
     return directory
 
 
-def picture() -> "tuple[object, Tensor]":
+def picture() -> tuple[object, Tensor]:
     """The same image for both: PIL (8 bits) and a tensor on [-1, 1]."""
     from PIL import Image
 

@@ -1,14 +1,11 @@
 """What stops a run before its first step: everything that would stop it later."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
-from curation.weights.compat import ensure_torchvision
 from model.commands.train import train as command
 from model.data.shards import DataError
 from model.training.run import run
@@ -64,7 +61,6 @@ def test_an_encoder_that_a_later_stage_needs_is_asked_for_before_the_first_one_t
     nothing = replace(config, model=replace(config.model, image_encoder="from start"))
     with pytest.raises(ConfigError, match=r"stage image-to-video-320: image_to_video needs model\.image_encoder"):
         run(nothing)
-    ensure_torchvision()
     from transformers import CLIPVisionConfig, CLIPVisionModelWithProjection
 
     wider = CLIPVisionModelWithProjection(

@@ -9,10 +9,9 @@ import pytest
 import torch
 from functorch.compile import make_boxed_func
 from torch._dynamo.backends.common import aot_autograd
-from torch.torch_version import TorchVersion
 
 from model.network.unet import UNetConfig, VideoUNet
-from model.training.launch.failures import CompilerFailed, is_permanent, why_not_compile
+from model.training.launch.failures import CompilerFailed, is_permanent
 from model.training.run import run
 from tests.model.training.test_training_layout import inexact
 from tests.model.training.test_training_measure import measured
@@ -87,13 +86,6 @@ def test_measuring_finds_a_wrong_gradient_of_one_bias(tmp_path, shards, compile_
     found = report["stages"][0]["compiled_gradients"]
     assert found["agrees"] == agrees == ("WRONG" not in output)
     assert agrees or found["worst_tensor"] == "conv_out.bias"
-
-
-@pytest.mark.parametrize(("version", "compiles"), [("2.9.1", False), ("2.10.0+cu128", False), ("2.11.0+cu130", True)])
-def test_an_old_torch_does_not_compile_for_a_gpu(monkeypatch, version, compiles):
-    monkeypatch.setattr(torch, "__version__", TorchVersion(version))
-    assert (why_not_compile(torch.device("cuda"), has_failed=False) is None) == compiles
-    assert why_not_compile(torch.device("cpu"), has_failed=False) is None
 
 
 @pytest.mark.parametrize("is_training", [True, False])

@@ -1,7 +1,5 @@
 """The configuration of a run: the paper's numbers in the presets, and what a person may write and may not."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Clips encoded once, before the run: shards of latents."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from dataclasses import replace

@@ -3,8 +3,6 @@
 All tests compare with one run on a single rank that nobody disturbs.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """What happens when a run is started again: after it was finished, killed, changed, or ran out of disk."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import resource

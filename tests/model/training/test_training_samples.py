@@ -1,7 +1,5 @@
 """What a run shows on its way: clips sampled from the model as it is, and numbers."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

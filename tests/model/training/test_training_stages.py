@@ -1,7 +1,5 @@
 """Stages that train: the chain of them, the tasks, and which weights each changes."""
 
-from __future__ import annotations
-
 import json
 import weakref
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What a stage starts from: the model before it, an image model or nothing; and what it is told of each clip."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 
@@ -9,7 +7,6 @@ import numpy as np
 import pytest
 import torch
 
-from curation.weights.compat import ensure_torchvision
 from model.families.svd.encode import Encoder, left_out
 from model.families.svd.starting_point import starting_point
 from model.tasks import VideoModel
@@ -56,7 +53,6 @@ def test_added_inputs_do_not_change_the_network_at_first(tmp_path: Path, shards:
 
 def test_an_image_model_starts_as_itself(tmp_path: Path, shards: Path) -> None:
     """Its group norms too: in faint pictures an epsilon of 1e-6 in place of 1e-5 would show."""
-    ensure_torchvision()
     from diffusers import UNet2DConditionModel
 
     torch.manual_seed(0)

@@ -1,7 +1,5 @@
 """Sums, updates and averages; and what a step costs in operations and memory."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Small runs of the trainer, written as a person writes them: one process, the tiny network, two steps."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

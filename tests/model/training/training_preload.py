@@ -12,7 +12,6 @@ import pandas  # noqa: F401  # pyarrow looks for it when it is given a list
 import torch
 import torch.utils.tensorboard
 
-from curation.weights.compat import ensure_torchvision
 from model.families.svd.starting_point import starting_point
 from model.training.run import memory_of
 from model.training.run_file.config_file import parse_config
@@ -20,7 +19,6 @@ from tests.model.smallest_network import smallest_network
 from tests.model.training.training_runs import chain
 
 torch.set_num_threads(1)
-ensure_torchvision()
 import_module("peft")
 _smallest = smallest_network()  # for as long as the fork server lives
 _smallest.__enter__()

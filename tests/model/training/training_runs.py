@@ -1,7 +1,5 @@
 """Training runs in processes of their own, on any number of gloo ranks, to be killed and started again."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

@@ -1,7 +1,5 @@
 """Small shards for the trainer's tests: clips of moving squares with known motion, as `export` writes them."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

@@ -9,7 +9,6 @@ from unittest import mock
 import numpy as np
 import torch
 
-from curation.weights.compat import ensure_torchvision
 from model.training.step.optimizers import Muon
 from model.world.corpus import COLORS, SUBJECTS, Shot
 from tests.benchmarks.studies.rendered_clips import resized
@@ -26,7 +25,6 @@ def write_small_wan(
     folder: Path, words: list[str], *, reads_image: bool = False, fitting_steps: int = _FITTING_STEPS
 ) -> Path:
     """Each of `words` is one token. `reads_image`: in further channels, as the models of 14 B do."""
-    ensure_torchvision()
     from diffusers import UniPCMultistepScheduler, WanImageToVideoPipeline, WanPipeline, WanTransformer3DModel
     from transformers import T5Tokenizer, UMT5Config, UMT5EncoderModel
 

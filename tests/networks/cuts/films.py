@@ -45,7 +45,7 @@ class Film:
             if stop - first >= _SHORTEST:
                 yield Source(self.name, self.pictures[first:stop], self.rate_fps)
 
-    def sampled(self, every: int) -> "Film":
+    def sampled(self, every: int) -> Film:
         """One in so many of its frames. A dissolve that lies between two of them is a hard cut."""
         return replace(
             self,

@@ -293,7 +293,7 @@ def test_the_mildest_threshold_that_is_as_good_as_the_best_is_taken() -> None:
 # ---- processes -------------------------------------------------------------------------------------------------------
 
 
-def shell(script: str) -> Callable[[str, Path, int], "subprocess.Popen[bytes]"]:
+def shell(script: str) -> Callable[[str, Path, int], subprocess.Popen[bytes]]:
     return lambda action, folder, place: subprocess.Popen([sys.executable, "-c", script, str(folder)])
 
 

@@ -39,7 +39,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def started(folder: Path, *arguments: str) -> "subprocess.CompletedProcess[str]":
+def started(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     """The command, run in the folder as a user runs it."""
     command = [sys.executable, "-P", "-c", "from pipelines.commands.main import main; main()", *arguments]
     return subprocess.run(command, cwd=folder, capture_output=True, text=True)

@@ -41,7 +41,7 @@ def storage(s3: Any, request: pytest.FixtureRequest) -> Storage:
     return Storage(f"s3://films/lease/{request.node.name}")
 
 
-def holder(storage: Storage) -> "subprocess.Popen[bytes]":
+def holder(storage: Storage) -> subprocess.Popen[bytes]:
     """Another process that holds the lease."""
     process = subprocess.Popen(
         [sys.executable, "-c", HOLD, storage.root], stdin=subprocess.PIPE, stdout=subprocess.PIPE

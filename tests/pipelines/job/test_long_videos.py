@@ -62,7 +62,7 @@ class Workers:
     def __init__(self, number: int, deadly: Callable[[str], bool] = lambda item: False) -> None:
         self.capacity, self.items, self._deadly = number, list[str](), deadly
 
-    def start(self, spec: Spec, chosen: Any) -> "Workers":
+    def start(self, spec: Spec, chosen: Any) -> Workers:
         self._free, self._busy = [InProcess().start(spec, chosen) for _ in range(self.capacity)], list[InProcess]()
         return self
 

@@ -15,7 +15,6 @@ from curation.dataset import schema
 from curation.dataset.shard_summary import CAPTION_COLUMNS
 from curation.scorers.captions import captioners
 from curation.scorers.captions.answers.check import Written
-from curation.weights.compat import ensure_torchvision
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.given_rules import fitted
@@ -156,7 +155,6 @@ def test_the_paper_profile_runs_on_small_checkpoints(
         "curation.scorers.learned_flow.raft.PIXELS", 256 * 144
     )  # of random weights' flow any size will do
     monkeypatch.setattr(captioners, "checked", lambda text: Written(text, False, ""))  # their words are random too
-    ensure_torchvision()
     from torchvision.models.optical_flow import raft_small
 
     torch.manual_seed(0)

@@ -16,7 +16,7 @@ sys.exit(process.wait())
 """
 
 
-def called(script: str) -> "subprocess.Popen[bytes]":
+def called(script: str) -> subprocess.Popen[bytes]:
     """Its stderr ends with the last of all these processes."""
     return subprocess.Popen([sys.executable, "-c", _CALLER, script], stderr=subprocess.PIPE)
 

@@ -67,7 +67,7 @@ class Rig:
         self._cluster: Any = None
         self._node: Any = None
 
-    def __enter__(self) -> "Rig":
+    def __enter__(self) -> Rig:
         os.environ |= QUICK_TO_NOTICE | {"PATH": self.environment["PATH"]}
         for attempt in range(3):  # Ray gives its node 30 s to start, which a busy machine can exceed
             try:

@@ -90,7 +90,7 @@ def is_replaced(storage, work, number, successor=lambda storage: None, *, only_c
             patch.setattr(owner, name, partial(frozen, name, getattr(owner, name)))
         try:
             work()
-        except (OSError, DatasetError, JobFailed, Refused):
+        except OSError, DatasetError, JobFailed, Refused:
             if state != "replaced":
                 raise
     if state != "replaced":

@@ -101,7 +101,7 @@ def _json_string(text: str) -> str:
     """Return the only string of a JSON object or list. Any other text stays as it is."""
     try:
         value = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
     while isinstance(value, dict | list) and len(value) == 1 and "error" not in value:
         (value,) = value.values() if isinstance(value, dict) else value

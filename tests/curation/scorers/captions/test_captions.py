@@ -3,7 +3,6 @@ had."""
 
 import json
 import shutil
-from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +18,6 @@ from curation.weights.registry import choose, load
 from tests.curation import tiny_open_clip, tiny_video_blip
 from tests.media import film_frames
 
-OPEN_CLIP_3 = version("open_clip_torch").startswith("3.")
 STAMP = np.zeros((16, 16, 3), np.uint8)
 
 
@@ -34,14 +32,13 @@ def coca_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_coca_writes_what_open_clip_writes_by_default(coca_folder: Path, frames: list[np.ndarray]) -> None:
-    """open_clip's `generate` as it is called without arguments: six beams in three groups."""
+    """open_clip's `generate` with two beams, and otherwise its defaults."""
     frames, captioner = frames[:3], CocaCaptioner(weights=[coca_folder], batch=2, max_tokens=14)
     with torch.no_grad():  # else no caption of a random model ends
         captioner._model.text_decoder.text_projection[:, 49407] *= 8
     pictures = torch.cat([_pictures(captioner, frame) for frame in frames])
     with torch.inference_mode():
-        beams = {} if OPEN_CLIP_3 else {"num_beams": 2}  # version 4 has no groups, and would search six beams wide
-        expected = captioner._model.generate(pictures, seq_len=14, pad_token_id=0, **beams).tolist()
+        expected = captioner._model.generate(pictures, seq_len=14, pad_token_id=0, num_beams=2).tolist()
     found = captioner._batches.map(captioner._generate, frames)
     assert {len(each) for each in found} != {13}
     for mine, theirs, picture in zip(found, expected, pictures, strict=True):
@@ -63,9 +60,8 @@ def test_coca_loads_by_architecture_from_a_folder_without_a_config(
 
 
 def _searched(model: Any, picture: torch.Tensor, beams: int, longest: int) -> list[int]:
-    """Beam search as the textbook has it, with open_clip's totals of logits and its minimum of five tokens."""
-    # open_clip 4 adds log probabilities, does not count the start token, and stops by the best running beam.
-    options, uncounted = ({"output_labels": False}, 0) if OPEN_CLIP_3 else ({}, 1)
+    """Beam search as the textbook has it, with open_clip's minimum of five tokens."""
+    uncounted = 1  # the start token
     start, end = 49406, 49407
     running, ended = [(0.0, [start])], []
     with torch.inference_mode():
@@ -74,8 +70,8 @@ def _searched(model: Any, picture: torch.Tensor, beams: int, longest: int) -> li
             following = []
             for total, tokens in running:
                 text = torch.tensor([tokens])
-                logits = model(None, text, image_latent=latent, image_embs=embedded, **options)["logits"][0, -1]
-                logits = logits if OPEN_CLIP_3 else logits.log_softmax(-1)
+                logits = model(None, text, image_latent=latent, image_embs=embedded)["logits"][0, -1]
+                logits = logits.log_softmax(-1)
                 if len(tokens) < 5:
                     logits[end] = -torch.inf
                 best = logits.topk(2 * beams)
@@ -88,7 +84,7 @@ def _searched(model: Any, picture: torch.Tensor, beams: int, longest: int) -> li
             ended += [(total / length, tokens) for total, tokens in following[:beams] if tokens[-1] == end]
             ended = sorted(ended, key=lambda each: -each[0])[:beams]
             running = [each for each in following if each[1][-1] != end][:beams]
-            if len(ended) == beams and ended[-1][0] >= (following if OPEN_CLIP_3 else running)[0][0] / length:
+            if len(ended) == beams and ended[-1][0] >= running[0][0] / length:
                 break
         else:
             ended += [(total / (len(tokens) - uncounted), tokens) for total, tokens in running]

@@ -40,7 +40,7 @@ def url(weights: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str
         port = free.getsockname()[1]
     log = tmp_path_factory.mktemp("server") / "log"
     quick = ["--dtype", "float32", "--chat-template-kwargs", '{"do_image_splitting": false}']  # on a CPU
-    command = [sys.executable, "-m", "tests.vision_server", "serve", MODEL, *quick]
+    command = [sys.executable, "-m", "transformers.cli.transformers", "serve", MODEL, *quick]
     with log.open("w") as out:
         server = subprocess.Popen([*command, "--host", "127.0.0.1", "--port", str(port)], stdout=out, stderr=out)
     try:
