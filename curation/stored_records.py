@@ -6,14 +6,12 @@ record is written again. A change that an older reader must not ignore therefore
 
 import json
 from functools import cache
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from curation.url_secrets import PublicError
 
 if TYPE_CHECKING:
     from pydantic import TypeAdapter
-
-_Record = TypeVar("_Record")
 
 
 class DamagedRecord(PublicError, ValueError):
@@ -24,9 +22,9 @@ class NewerFormat(PublicError, OSError):
     """A record needs a newer Clipmill. Like any file that cannot be read, it must be neither replaced nor deleted."""
 
 
-def parse_record(
-    kind: type[_Record], data: bytes | str | dict[str, Any], where: object, *, newest: int = 1, key: str = "format"
-) -> _Record:
+def parse_record[Record](
+    kind: type[Record], data: bytes | str | dict[str, Any], where: object, *, newest: int = 1, key: str = "format"
+) -> Record:
     """Return a stored record, with the types of its values checked.
 
     Args:
@@ -50,7 +48,7 @@ def parse_record(
         raise DamagedRecord(f"{where} is damaged ({key}: {number!r} is no format's number)")
     if number > newest:
         raise NewerFormat(f"{where} was written by a newer Clipmill, in format {number}; upgrade this one")
-    return cast(_Record, fields if kind is dict else _validate(kind, fields, where))
+    return cast(Record, fields if kind is dict else _validate(kind, fields, where))
 
 
 def _validate(kind: type, fields: dict[str, Any], where: object) -> Any:

@@ -19,7 +19,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from statistics import median
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from curation.machine import cpu_count
 from curation.storage.attempts import TASKS, Attempt, Revoked, Run, with_claims, writing_as
@@ -31,32 +31,30 @@ from workers.node_check import NotShared, marked, unseen
 # ----------------------------------------------------------------------------------------------------------------------
 # A context variable that lets go of its value when the block that set it ends.
 
-_V = TypeVar("_V")
-
 
 @dataclass
-class _Holder(Generic[_V]):
-    value: _V
+class _Holder[V]:
+    value: V
 
 
-class BlockValue(Generic[_V]):
+class BlockValue[V]:
     """A value for a block, and for the copies of its context while it lasts.
 
     The timers of an object store's event loop keep copies of the caller's context. A plain `ContextVar` would let them
     keep a whole job alive, and freeing its database on their thread during the exit aborts the process.
     """
 
-    def __init__(self, name: str, default: _V) -> None:
+    def __init__(self, name: str, default: V) -> None:
         self._default = default
-        self._variable: ContextVar[_Holder[_V] | None] = ContextVar(name, default=None)
+        self._variable: ContextVar[_Holder[V] | None] = ContextVar(name, default=None)
 
-    def get(self) -> _V:
+    def get(self) -> V:
         """Return the value of the innermost block, or the default."""
         holder = self._variable.get()
         return self._default if holder is None else holder.value
 
     @contextmanager
-    def set_to(self, value: _V) -> Iterator[None]:
+    def set_to(self, value: V) -> Iterator[None]:
         """Use this value in the block."""
         holder = _Holder(value)
         token = self._variable.set(holder)
@@ -88,7 +86,6 @@ class Trust(NamedTuple):
     set_aside: Callable[[str, str], bool] = lambda node, reason: True
 
 
-_T = TypeVar("_T")
 _connect: BlockValue[Callable[[], float | None]] = BlockValue("connect", default=lambda: None)
 _trust: BlockValue[Callable[[], Trust]] = BlockValue("trust", default=Trust)
 _threads: ContextVar[int | None] = ContextVar("threads", default=None)
@@ -114,16 +111,16 @@ def threads() -> int:
     return _threads.get() or cpu_count()
 
 
-def each(
-    function: Callable[..., _T],
+def each[T](
+    function: Callable[..., T],
     calls: Iterable[tuple[Any, ...]],
     *,
-    local: Callable[..., _T] | None = None,
+    local: Callable[..., T] | None = None,
     local_threads: int = 1,
     number: int | None = None,
     writes_to: Storage | None = None,
     memory_bytes: int = 0,
-) -> Generator[_T]:
+) -> Generator[T]:
     """`function(*call)` for every call, in order. Only a few calls are taken ahead. Raises what the function raises.
 
     Args:
@@ -152,16 +149,16 @@ def each(
         yield from in_threads(local or function, chain(first, calls), local_threads)
 
 
-def in_threads(function: Callable[..., _T], calls: Iterable[tuple[Any, ...]], number: int) -> Generator[_T]:
+def in_threads[T](function: Callable[..., T], calls: Iterable[tuple[Any, ...]], number: int) -> Generator[T]:
     """`each` in so many threads of this process."""
     if number <= 1:
         yield from (function(*call) for call in calls)
         return
     abandoned = threading.Event()
     pool = ThreadPoolExecutor(number, initializer=_abandoned.set, initargs=(abandoned,))
-    running: deque[Future[_T]] = deque()
+    running: deque[Future[T]] = deque()
 
-    def next_result() -> _T:
+    def next_result() -> T:
         result = running.popleft().result()
         catch_up()
         return result
@@ -410,9 +407,9 @@ def avoiding(nodes: Collection[str]) -> dict[str, Any]:
     return {"label_selector": {"ray.io/node-id": f"!in({','.join(sorted(nodes))})"}} if nodes else {}
 
 
-def _call(
-    function: Callable[..., _T], call: tuple[Any, ...], cpus: int, markers: Sequence[str], attempt: Attempt
-) -> tuple[_Outcome, _T | None]:
+def _call[T](
+    function: Callable[..., T], call: tuple[Any, ...], cpus: int, markers: Sequence[str], attempt: Attempt
+) -> tuple[_Outcome, T | None]:
     import ray
     from ray.experimental import internal_kv as store
 

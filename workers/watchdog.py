@@ -17,11 +17,10 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Literal, NamedTuple, TypeVar, get_args
+from typing import Literal, NamedTuple, get_args
 
 import psutil
 
-_T = TypeVar("_T")
 Verdict = Literal["timeout", "out_of_memory"]
 
 _TICK_S = 0.1
@@ -96,7 +95,7 @@ def step() -> Iterator[None]:
         _say(_IDLE)
 
 
-def steps(parts: Iterable[_T]) -> Iterator[_T]:
+def steps[T](parts: Iterable[T]) -> Iterator[T]:
     """The parts, each made in a `step`."""
     remaining = iter(parts)
     while True:

@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from itertools import islice
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 import numpy as np
 import pyarrow as pa
@@ -39,7 +39,6 @@ _ARRAYS = pa.schema(
 )
 _ARRAYS_AT_ONCE = 16  # small batches reuse their memory; a whole range's would be mapped anew, which takes longer
 _SPARE_BYTES = 10 << 30  # of a disk, which are left to the clips
-_T = TypeVar("_T")
 
 
 class CannotSave(Exception):
@@ -98,7 +97,7 @@ class Steps:
         if self.storage is not None:
             self._write(f"{name}.json", json.dumps(asdict(result), default=lambda number: number.item()).encode())
 
-    def load(self, name: str, kind: type[_T]) -> _T | None:
+    def load[T](self, name: str, kind: type[T]) -> T | None:
         """None if it is missing or damaged."""
         if name not in self._results and (data := self._read(f"{name}.json")):
             with suppress(ValidationError):

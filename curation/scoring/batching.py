@@ -3,12 +3,8 @@
 import logging
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 
 from curation.scoring.column import failure
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 _GPU_CAPTIONS = 64
 """Captions that a model on a GPU writes at once. The host bounds each token's time, so more cost hardly any longer."""
@@ -36,7 +32,9 @@ class Batches:
         self._model, self._asked = model, size
         self._fitted, self._regrow_after, self._is_trial = 0, _REGROW_AFTER, False
 
-    def map(self, run: Callable[[Sequence[T]], Sequence[R]], items: Sequence[T], most: int | None = None) -> list[R]:
+    def map[T, R](
+        self, run: Callable[[Sequence[T]], Sequence[R]], items: Sequence[T], most: int | None = None
+    ) -> list[R]:
         """`run` over consecutive batches of `items`; results in order. `most`: a smaller size for this call.
 
         Raises:

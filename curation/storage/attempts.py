@@ -23,7 +23,7 @@ import uuid
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from curation.storage import fence as _fence
 from curation.storage.fence import OPEN, REVOKED, Fence
@@ -35,7 +35,6 @@ PREFIX = ".attempts-"
 SPARES = _fence.FOLDER
 ACTORS, TASKS, OWNER = "actors", "tasks", "owner"
 """The kinds of runs. One of actors holds the lock on the tables, while tasks can run beside a job."""
-_T = TypeVar("_T")
 _DELETIONS = 20  # tries to delete a folder to which a worker is still adding files
 log = logging.getLogger("clipmill.lease")
 
@@ -113,7 +112,7 @@ def shared_claim() -> Attempt:
     return Attempt(tuple(each.run_url for each in _fence.active() if not each.name and each.home == each.root))
 
 
-def with_claims(function: Callable[..., _T]) -> Callable[..., _T]:
+def with_claims[T](function: Callable[..., T]) -> Callable[..., T]:
     """Return a function that writes through the caller's claims in another thread."""
     return _fence.using(_fence.active())(function)
 

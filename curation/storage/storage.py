@@ -22,7 +22,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from contextvars import copy_context
 from functools import partial
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 import fsspec
 import pyarrow as pa
@@ -43,8 +43,6 @@ TEMPORARY_PREFIX = ".tmp-"
 DESKTOP_FILES = ("._", ".DS_Store", "Thumbs.db", "desktop.ini")
 """How the names begin that macOS and Windows add to folders on their own. They are ignored everywhere."""
 
-_T = TypeVar("_T")
-_File = TypeVar("_File")
 REQUESTS_AT_ONCE = 16  # to an object store
 _DELETED_AT_ONCE = 1000
 _READ_AHEAD_BYTES = 256 << 10  # the small columns of a large Parquet file come in one request
@@ -542,7 +540,7 @@ class Storage:
         grown_s = 0.0 if self.is_local else (time.monotonic() - began) / 10
         return min(max(usual_s, grown_s), 5 * usual_s)
 
-    def each(self, work: Callable[[_File], _T], names: Iterable[_File]) -> Sequence[_T]:
+    def each[T, File](self, work: Callable[[File], T], names: Iterable[File]) -> Sequence[T]:
         """What `work` (`read`, `remove`) gives for each of many files. An object store takes its time over every
         request, so it gets several at once."""
         if self.is_local:

@@ -10,7 +10,6 @@ import math
 import statistics
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 from weakref import WeakKeyDictionary
 
 import cv2
@@ -34,7 +33,6 @@ _TELECINED, _TELECINED_SHARE = 2, 0.1  # stretches from which on every frame is 
 _DEINTERLACED = "mode=send_frame:parity=auto:deint=interlaced"
 _FORCED = {"top": "mode=send_frame:parity=tff:deint=all", "bottom": "mode=send_frame:parity=bff:deint=all"}
 
-_Found = TypeVar("_Found")
 _given_cadences = WeakKeyDictionary[VideoInfo, Cadence]()
 
 
@@ -51,12 +49,12 @@ def is_interlaced(info: VideoInfo) -> bool:
     return fields(info).interlaced
 
 
-def _once(look: Callable[[VideoInfo], _Found]) -> Callable[[VideoInfo], _Found]:
+def _once[Found](look: Callable[[VideoInfo], Found]) -> Callable[[VideoInfo], Found]:
     """The same, remembered for as long as the film's index is in use."""
-    known = WeakKeyDictionary[VideoInfo, _Found]()
+    known = WeakKeyDictionary[VideoInfo, Found]()
 
     @functools.wraps(look)
-    def remembered(info: VideoInfo) -> _Found:
+    def remembered(info: VideoInfo) -> Found:
         if info not in known:
             known[info] = look(info)
         return known[info]

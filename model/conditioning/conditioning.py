@@ -1,7 +1,6 @@
 """What the network is conditioned on: one small record, made by every task, read by the denoiser and by guidance."""
 
 from dataclasses import dataclass, fields, replace
-from typing import TypeAlias
 
 import torch
 from torch import Tensor
@@ -16,7 +15,7 @@ from model._device import to_device
 # Frame rate is given to the network as fps - 1 (generative-models' `fps_id`; diffusers subtracts it too). Text-to-video
 # keeps the third place with augmentation 0, so that image-to-video can start from its weights.
 
-Scalars: TypeAlias = float | Tensor
+type Scalars = float | Tensor
 """One number for the whole batch, or one per video (B,)."""
 
 

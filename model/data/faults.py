@@ -8,7 +8,6 @@ import errno
 import logging
 import time
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 
 from curation.dataset.shard_listing import VersionError
 from curation.fetch.failures import is_refusal
@@ -16,7 +15,6 @@ from curation.storage.attempts import Revoked
 from curation.stored_records import NewerFormat
 
 log = logging.getLogger("clipmill.train")
-_Result = TypeVar("_Result")
 
 PATIENCE_S = 300.0
 """How long the pauses between attempts add up to. It outlasts a store's failover or the restart of a file server."""
@@ -43,7 +41,7 @@ def pauses() -> Iterator[float]:
         pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
 
-def retry(work: Callable[[], _Result], what: str) -> _Result:
+def retry[Result](work: Callable[[], Result], what: str) -> Result:
     """Call `work` until it has no passing fault. The first fault is logged, and the last is raised.
 
     Args:

@@ -9,13 +9,11 @@ import os
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from curation.fetch.input_policy import Forbidden, check_allowed
 from curation.storage.storage import Storage
 from model.data.faults import retry
-
-_Result = TypeVar("_Result")
 
 
 class InputStorage(Storage):
@@ -26,11 +24,11 @@ class InputStorage(Storage):
         super().__init__(root)
         self._is_checked = is_checked
 
-    def request(self, work: Callable[[], _Result], name: str = "") -> _Result:
+    def request[Result](self, work: Callable[[], Result], name: str = "") -> Result:
         """Call `work`, which reads `name` through `self.fs`, until it has no passing fault."""
         self._check(name)
 
-        def attempt() -> _Result:
+        def attempt() -> Result:
             with self._faults(name):
                 return work()
 

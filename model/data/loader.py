@@ -10,7 +10,7 @@ from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cache, partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -23,7 +23,6 @@ from model.data.shards import DataError
 from model.data.transfer import Preparation, SharedSlots, Stored
 
 _PR_SET_PDEATHSIG = 1
-_Sample = TypeVar("_Sample")
 
 
 class _Places(Sampler[list[tuple[int, int]]]):
@@ -177,7 +176,7 @@ def _as_list(samples: list[TrainingSample | DataError]) -> list[TrainingSample |
     return samples
 
 
-def _sound(batch: list[_Sample | DataError]) -> list[_Sample]:
+def _sound[Sample](batch: list[Sample | DataError]) -> list[Sample]:
     """Raises DataError: the first one in the batch."""
     samples = []
     for each in batch:

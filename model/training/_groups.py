@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 import torch.distributed as dist
@@ -15,7 +15,6 @@ from torch.distributed.device_mesh import DeviceMesh, init_device_mesh
 #
 # Making a group is a collective operation, so all ranks ask for the same ones in the same order.
 
-_Made = TypeVar("_Made")
 _made: dict[Hashable, Any] = {}
 
 
@@ -51,11 +50,11 @@ def forget_groups() -> None:
     _made.clear()
 
 
-def _once(name: Hashable, make: Callable[[], _Made]) -> _Made:
+def _once[Made](name: Hashable, make: Callable[[], Made]) -> Made:
     key = (dist.group.WORLD, name)  # a program may make and destroy default groups of its own
     if key not in _made:
         _made[key] = make()
-    found: _Made = _made[key]
+    found: Made = _made[key]
     return found
 
 
@@ -65,10 +64,8 @@ def _once(name: Hashable, make: Callable[[], _Made]) -> _Made:
 # It looks at files for all, since on a network file system each rank may see another state of them. And it passes on
 # the ranks' numbers in each step: gloo's own all-gather and all-reduce go round a ring, one rank after the other.
 
-_Result = TypeVar("_Result")
 
-
-def on_first_rank(work: Callable[[], _Result], group: Any) -> _Result:
+def on_first_rank[Result](work: Callable[[], Result], group: Any) -> Result:
     """Call `work` on the first rank. All ranks of the gloo group return its result, or raise its exception."""
     result = failure = None
     if dist.get_rank() == 0:

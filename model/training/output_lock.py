@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from curation.storage import attempts
 from curation.storage.locks import Held, owned
@@ -27,7 +27,6 @@ RUN_ID = "CLIPMILL_RUN_ID"
 _RECORD, _LOCK = ".attempt.json", ".lock"
 _REPLACED = "a later attempt has taken over, so this one ends without writing"
 _TRUSTED_S = 0.5  # far less than a launcher takes to give a rank up and to start the next attempt
-_Result = TypeVar("_Result")
 
 
 class Replaced(Exception):
@@ -95,10 +94,10 @@ def check_current() -> None:
         raise Replaced(f"{_attempt.output.root}: {_REPLACED}")
 
 
-def guarded(change: Callable[[], _Result], what: str) -> _Result:
+def guarded[Result](change: Callable[[], Result], what: str) -> Result:
     """Make a change, and try it again after a transient fault. Raises Replaced, and then has changed nothing."""
 
-    def checked_change() -> _Result:
+    def checked_change() -> Result:
         confirm_current()
         return change()
 

@@ -10,7 +10,7 @@ import time
 import uuid
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from curation.storage.attempts import OWNER, TASKS, Revoked, claimed, revoke_runs
 from curation.storage.locks import Held, owned, tidying
@@ -23,7 +23,6 @@ from pipelines.catalog.transaction import transaction
 
 _PREFIX = ".writing-"
 _POLL_S = 0.5
-_T = TypeVar("_T")
 log = logging.getLogger("clipmill.lease")
 
 
@@ -31,7 +30,7 @@ class _Taken(DatasetError):
     """Another command owns the export."""
 
 
-def as_owner_of_export(storage: Storage, name: str, write: Callable[[], _T], *, wait: bool = False) -> _T:
+def as_owner_of_export[T](storage: Storage, name: str, write: Callable[[], T], *, wait: bool = False) -> T:
     """Call `write` as the one writer of `shards/NAME` and its versions, and again if a takedown interrupts it.
 
     Raises:
@@ -39,7 +38,7 @@ def as_owner_of_export(storage: Storage, name: str, write: Callable[[], _T], *, 
     """
     folder, run = f"{_PREFIX}shards-{name}", uuid.uuid4().hex
 
-    def attempt(wait: bool = False) -> _T:
+    def attempt(wait: bool = False) -> T:
         with ExitStack() as held:
             try:
                 # With `is_current`, a lost lease fails the next write instead of ending the process.
@@ -125,7 +124,7 @@ class RemovalWatch:
             self.check()
 
 
-def despite_removals(storage: Storage, attempt: Callable[[], _T]) -> _T:
+def despite_removals[T](storage: Storage, attempt: Callable[[], T]) -> T:
     """Call `attempt`, and again if a takedown has made it fail."""
     while True:
         before = removals(storage)

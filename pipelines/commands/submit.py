@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -45,7 +45,6 @@ _address = click.option(
 _ray = click.option("--ray", is_flag=True, help="Use Ray Jobs without the service; the job's id is then Ray's.")
 _SETTINGS = {"help_option_names": ["-h", "--help"]}
 _STARTUP_S, _RETRY_S = 120.0, 1.0
-_T = TypeVar("_T")
 
 
 @click.command(context_settings=_SETTINGS)
@@ -310,7 +309,7 @@ def _ray_jobs(address: str | None) -> RayJobs:
     return RayJobs(address)
 
 
-def _once_started(request: Callable[[], _T]) -> _T:
+def _once_started[T](request: Callable[[], T]) -> T:
     """Repeat a request while the service or Ray may still be starting."""
     deadline, announce = time.monotonic() + _STARTUP_S, sys.stderr.isatty()
     while True:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import reduce
 from operator import getitem
-from typing import Any, TypeVar
+from typing import Any
 
 from curation.data_files import read_yaml
 from curation.dataset.column_reader import SchemaError
@@ -32,7 +32,6 @@ from pipelines.spec.changes import roles_turned_off
 from pipelines.spec.former_models import with_text_detector
 from pipelines.spec.presets import store_preset
 
-_T = TypeVar("_T")
 _IGNORED = (*CREATED_FILES, TABLES_LOCK, locks.NAME, attempts.PREFIX, *DESKTOP_FILES)
 
 # What may differ between two runs of one job: how it runs, and what is decided afterwards.
@@ -245,7 +244,7 @@ def locked(storage: Storage) -> AbstractContextManager[None]:
 
 
 @contextmanager
-def _refusing(context: AbstractContextManager[_T]) -> Iterator[_T]:
+def _refusing[T](context: AbstractContextManager[T]) -> Iterator[T]:
     with ExitStack() as stack:
         try:
             given = stack.enter_context(context)

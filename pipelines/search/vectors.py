@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -164,8 +163,6 @@ Each costs a page; see tests/benchmarks/similarity/search_recall.py.
 _HELD = 50_000  # clips without an index whose embeddings stay in memory: 115 MB of SigLIP's
 _ROUNDING = 1e-4  # a likeness is rounded before it is compared with a cut-off
 
-_T = TypeVar("_T")
-
 
 def model_of(clips: Snapshot) -> str | None:
     """Return the model that most clips have an embedding of. Only those can be compared with one another."""
@@ -272,9 +269,9 @@ def _held(piece: Piece) -> InMemory:
     return InMemory(piece.places, Rounded.joined(piece.read(None)))
 
 
-def _over_pieces(
-    function: Callable[..., _T], pieces: Sequence[Piece], within: ClipSet | None, *arguments: object, step: str
-) -> Iterator[_T]:
+def _over_pieces[T](
+    function: Callable[..., T], pieces: Sequence[Piece], within: ClipSet | None, *arguments: object, step: str
+) -> Iterator[T]:
     """Yield `function(piece, its clips of within, *arguments)` for the pieces that have any, in no order."""
     stored = []
     for piece in pieces:
@@ -289,7 +286,7 @@ def _over_pieces(
         yield from over_parts(_call, stored, function, *arguments, step=step)
 
 
-def _call(piece_and_clips: tuple[Piece, ClipSet | None], function: Callable[..., _T], *arguments: object) -> _T:
+def _call[T](piece_and_clips: tuple[Piece, ClipSet | None], function: Callable[..., T], *arguments: object) -> T:
     return function(*piece_and_clips, *arguments)
 
 

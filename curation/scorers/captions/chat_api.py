@@ -25,7 +25,7 @@ from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from queue import Empty, SimpleQueue
 from threading import Lock, Thread
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
@@ -35,7 +35,6 @@ from curation.scorers.captions._attempts import Attempts, Cause, Failure
 from curation.scorers.captions._reasoning import CLOSE, OPEN, without_reasoning
 from curation.scorers.captions._routing import Request, Router
 
-_T = TypeVar("_T")
 Tokens = tuple[tuple[str, float], ...]
 """Candidates for a token, with their probabilities."""
 
@@ -248,7 +247,7 @@ class ChatClient:
         is_only_answer = server.good_at == -math.inf and not server.under_way
         return server.strikes >= _TELLING_STRIKES or is_only_answer or str(failure).endswith("nonsense")
 
-    def _repeated(self, send: Callable[[str], _T], patience_s: float, attempts: Attempts) -> _T:
+    def _repeated[T](self, send: Callable[[str], T], patience_s: float, attempts: Attempts) -> T:
         """Call `send` with a server's address until it succeeds. Raises CannotScore."""
         began, others = time.monotonic(), len(self._server.replicas)
         while True:
@@ -272,7 +271,7 @@ class ChatClient:
             time.sleep(pause_s)
             attempts.waited_s += pause_s
 
-    def _routed(self, send: Callable[[str], _T], attempts: Attempts) -> _T:
+    def _routed[T](self, send: Callable[[str], T], attempts: Attempts) -> T:
         """Wait until a server has room, call `send` with its address, and tell the router how that went."""
         granted = SimpleQueue[Request]()
         with self._routing:
@@ -297,9 +296,9 @@ class ChatClient:
                 else:
                     self._router.answered(request, time.monotonic(), tokens)
 
-    def _awaited(self, send: Callable[[str], _T], request: Request, *, may_leave: bool) -> _T:
+    def _awaited[T](self, send: Callable[[str], T], request: Request, *, may_leave: bool) -> T:
         """Call `send` in a thread of its own, because a request cannot be interrupted. Raises what it raises."""
-        outcomes = SimpleQueue[_T | Exception]()
+        outcomes = SimpleQueue[T | Exception]()
 
         def run() -> None:
             try:

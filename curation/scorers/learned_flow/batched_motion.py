@@ -12,7 +12,7 @@ Only the reduced fields (16 px on the shortest side) come back from the device.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import torch
@@ -30,7 +30,6 @@ from curation.scorers.motion.coarse_flow import (
 )
 from curation.scoring.batching import Batches
 
-_Score = TypeVar("_Score")
 Clip = tuple[NDArray[np.uint8], NDArray[np.floating[Any]]]
 """Frames (N, H, W, 3) RGB or (N, H, W) grey, and their times in seconds (N,)."""
 
@@ -68,10 +67,10 @@ class BatchedMotion:
         """The `score` of each result of `score_many`, without the cost of fitting the camera's motion."""
         return self._aggregated(clips, mean_flow_magnitude, confidence=False)
 
-    def _aggregated(
-        self, clips: Sequence[Clip], aggregate: Callable[..., _Score], *, confidence: bool
-    ) -> list[_Score | CannotScore]:
-        results: list[_Score | CannotScore | None] = [None] * len(clips)
+    def _aggregated[Score](
+        self, clips: Sequence[Clip], aggregate: Callable[..., Score], *, confidence: bool
+    ) -> list[Score | CannotScore]:
+        results: list[Score | CannotScore | None] = [None] * len(clips)
         gaps: dict[int, NDArray[np.float64]] = {}
         by_size: dict[tuple[int, ...], list[tuple[int, int]]] = {}
         for index, (frames, times_s) in enumerate(clips):

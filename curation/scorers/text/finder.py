@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import accumulate, chain
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -20,7 +20,6 @@ from curation.scorers.text.watermark import watermark_columns
 from curation.scoring.batching import Batches
 
 _FRAMES_PER_CLIP = 3
-_Answer = TypeVar("_Answer")
 Images = Sequence[NDArray[np.uint8]]
 
 
@@ -90,9 +89,9 @@ class TextFinder:
         return [_Found(seen[id(view)], self._detector.name) if view else _Found([], self._look.name) for view in views]
 
 
-def answers_by_clip(
-    model: Callable[[Images], Sequence[_Answer]], clips: Sequence[Images]
-) -> list[Sequence[_Answer] | CannotScore]:
+def answers_by_clip[Answer](
+    model: Callable[[Images], Sequence[Answer]], clips: Sequence[Images]
+) -> list[Sequence[Answer] | CannotScore]:
     """A model's answers for the frames of each clip, or why there are none. Clips share a call where they can."""
     frames = [frame for clip in clips for frame in clip]
     try:

@@ -12,7 +12,7 @@ import time
 from collections import Counter
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
@@ -24,7 +24,6 @@ from model.training.step.layout import Footprint
 log = logging.getLogger("clipmill.train")
 ATTEMPTS, FAULT = "attempts.json", "fault.json"
 _FORMAT = 1
-_Kind = TypeVar("_Kind")
 _UNKNOWN = "it was killed, or its machine went down"
 FAULTS_OF_A_BAD_HOST = 3
 _FAULT_COUNTS_S = 24 * 3600.0
@@ -236,6 +235,6 @@ def _fault_of(storage: Storage, attempt: str) -> Fault | None:
     return None
 
 
-def _read(kind: type[_Kind], storage: Storage, name: str) -> _Kind:
+def _read[Kind](kind: type[Kind], storage: Storage, name: str) -> Kind:
     storage.fs.invalidate_cache()  # other processes write it
     return parse_record(kind, storage.read(name), storage.url(name), newest=_FORMAT)

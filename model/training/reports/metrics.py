@@ -15,7 +15,7 @@ from datetime import timedelta
 from io import FileIO
 from pathlib import Path
 from statistics import NormalDist
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import torch
 
@@ -27,7 +27,6 @@ from model.training.run_file.config import StageConfig
 from model.training.step.layout import Layout
 
 log = logging.getLogger("clipmill.train")
-_Item = TypeVar("_Item")
 _PROGRESS_EVERY_S = 10.0
 
 # Dense bf16 peak of one device, TFLOP/s, as the vendors state it (without sparsity).
@@ -144,7 +143,7 @@ class Metrics:
         self._board = None
 
 
-def with_progress(items: Iterable[_Item], total: int, what: str) -> Iterator[_Item]:
+def with_progress[Item](items: Iterable[Item], total: int, what: str) -> Iterator[Item]:
     """The items, with a line in the log now and then."""
     began = said = time.monotonic()
     for done, item in enumerate(items, start=1):

@@ -5,7 +5,7 @@ import io
 import pickle
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import cached_property, partial, wraps
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -26,7 +26,6 @@ from pipelines.catalog.scores.score_columns import (
     whole_us,
 )
 
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 # ----------------------------------------------------------------------------------------------------------------------
 # Where the results of queries on some clips are kept, so that they are not computed again.
 
@@ -78,8 +77,6 @@ class Results:
 
 
 # ----------------------------------------------------------------------------------------------------------------------
-
-_T = TypeVar("_T")
 
 
 class _Durations(NamedTuple):
@@ -278,20 +275,20 @@ class PartScores:
         """An answer that depends on the clips and on `key` alone: worked out at the first call."""
         return self.results.once(key, answer)
 
-    def reused(self, function: Callable[..., _T], *arguments: Any) -> _T:
+    def reused[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """The result of a `reusable` function, from the cache if there is one."""
         call = (function.__module__, function.__name__, arguments, *self._context)
-        result: _T = self.results.reused(call, partial(function, self, *arguments))
+        result: T = self.results.reused(call, partial(function, self, *arguments))
         return result
 
-    def shared(self, function: Callable[..., _T], *arguments: Any) -> _T:
+    def shared[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """`reused`, for a result that depends on no threshold, gate or label, nor on which scores are read."""
         call = (function.__module__, function.__name__, arguments)
-        result: _T = self.results.reused(call, partial(function, self, *arguments), is_lasting=True)
+        result: T = self.results.reused(call, partial(function, self, *arguments), is_lasting=True)
         return result
 
 
-def reusable(function: _Function) -> _Function:
+def reusable[Function: Callable[..., Any]](function: Function) -> Function:
     """Marks a function of a part whose result may be stored, and given again for the same file and arguments.
 
     The result is an Arrow table, or JSON data and arrays, in which a tuple may come back as a list. It must not depend
@@ -305,7 +302,7 @@ def reusable(function: _Function) -> _Function:
     return reused  # type: ignore[return-value]
 
 
-def lasting(function: _Function) -> _Function:
+def lasting[Function: Callable[..., Any]](function: Function) -> Function:
     """Marks a `reusable` function whose result depends on no threshold, gate or label: see `PartScores.shared`."""
 
     @wraps(function)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -16,7 +16,6 @@ from pipelines.catalog.scores.part_scores import PartScores
 
 EMBEDDINGS = frozenset({"embedding", "copy_signature"})
 """The columns that are most of a row's bytes."""
-_T = TypeVar("_T")
 
 
 class ClipsChanged(DatasetError):
@@ -79,7 +78,7 @@ class Task:
     arguments: tuple[Any, ...]
 
 
-def run(task: Task, function: Callable[..., _T]) -> _T:
+def run[T](task: Task, function: Callable[..., T]) -> T:
     """Call the function on the task's part."""
     part = PartScores(
         task.file,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
 import numpy as np
 import pyarrow as pa
@@ -48,7 +48,6 @@ if TYPE_CHECKING:
     import duckdb
 
 
-_T = TypeVar("_T")
 _LIVE_SOURCES = "sources/part-live-"
 _FREQUENT = 12  # values of a text column that are counted one by one
 _TEXTS_READ = 200_000  # to find those; evenly spaced ones where there are more
@@ -245,11 +244,11 @@ class Snapshot:
         """Announce that `ranked` columns will be asked for these places, so that the parts are read once."""
         select(self, [(self._ranks[column], place) for column, place in places])
 
-    def once(self, key: Hashable, answer: Callable[[], _T]) -> _T:
+    def once[T](self, key: Hashable, answer: Callable[[], T]) -> T:
         """An answer that depends on the clips and on `key` alone: worked out at the first call."""
         if key not in self._answers:
             self._answers.setdefault(key, answer())  # two threads get the same object
-        kept: _T = self._answers[key]
+        kept: T = self._answers[key]
         return kept
 
     def lasting(self, key: str, answer: Callable[[], Any]) -> Any:
@@ -277,14 +276,14 @@ class Snapshot:
             return pa.schema(map(self.clip_schema.field, dict.fromkeys(names))).empty_table()
         return at_places(self, places, PartScores.take, names, step="reading clips")
 
-    def map(
+    def map[T](
         self,
-        function: Callable[..., _T],
+        function: Callable[..., T],
         *arguments: Any,
         step: str,
         columns: Iterable[str] = (),
         only: ClipSet | None = None,
-    ) -> Iterator[_T]:
+    ) -> Iterator[T]:
         """`function(part, *arguments)` for each part, in order.
 
         Args:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain, islice
 from operator import length_hint
-from typing import Any, TypeVar
+from typing import Any
 
 from curation.machine import cpu_count
 from workers.tasks import BlockValue, each
@@ -13,7 +13,6 @@ THREADS = min(4, cpu_count())
 _WIDE_TASK_BYTES = 1536 << 20  # with the worker's own process; see tests/benchmarks/jobs/features.py
 _WIDE_THREADS = min(2, THREADS)  # more would take one process beyond 2 GiB
 
-_T = TypeVar("_T")
 Show = Callable[[str, int, int], None]
 """Is told a step, how many of its parts are done, and how many there are."""
 
@@ -25,9 +24,9 @@ def _quiet(step: str, done: int, parts: int) -> None:
 _show: BlockValue[Show] = BlockValue("show", default=_quiet)
 
 
-def wide_tasks(
-    function: Callable[..., _T], calls: Iterable[tuple[Any, ...]], local: Callable[..., _T] | None = None
-) -> Generator[_T]:
+def wide_tasks[T](
+    function: Callable[..., T], calls: Iterable[tuple[Any, ...]], local: Callable[..., T] | None = None
+) -> Generator[T]:
     """Run `workers.tasks.each` on calls that handle whole rows or vectors, and so need much memory."""
     calls = iter(calls)
     first = list(islice(calls, 2))
@@ -35,14 +34,14 @@ def wide_tasks(
     yield from each(function, chain(first, calls), local=local, local_threads=threads, memory_bytes=_WIDE_TASK_BYTES)
 
 
-def over_parts(
-    function: Callable[..., _T],
+def over_parts[T](
+    function: Callable[..., T],
     parts: Iterable[Any],
     *arguments: Any,
     step: str,
     number: int | None = None,
     is_wide: bool = False,
-) -> Iterator[_T]:
+) -> Iterator[T]:
     """`function(part, *arguments)` for each part, in order: as Ray tasks where there is a cluster, else in threads.
 
     `step` names the work for `showing`. `number`: of the parts, if they are made one by one.

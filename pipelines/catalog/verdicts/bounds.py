@@ -4,7 +4,7 @@ from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -20,7 +20,6 @@ from pipelines.catalog.scores.part_scores import PartScores, digest_of
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.copies import COPY_OF_REMOVED
 
-_T = TypeVar("_T")
 _REMEMBERED = 4  # answers to one question, as several people may be looking at different bounds
 
 
@@ -129,16 +128,16 @@ def choices(bounds: Sequence[Bound]) -> dict[str, str]:
     return found
 
 
-def remembered(scores: Snapshot, question: str, bounds: Sequence[Bound], answer: Callable[[], _T]) -> _T:
+def remembered[T](scores: Snapshot, question: str, bounds: Sequence[Bound], answer: Callable[[], T]) -> T:
     """The answer, kept for the latest bounds: a page or a report asks several questions about the same ones."""
     if any(bound.within is not None or bound.rule.score == FOUND.name for bound in bounds):
         return answer()  # a set of clips can change under its name
     return latest_answer(scores, question, (*bounds, digest_of(scores.edits.tagged(COPY_OF_REMOVED))), answer)
 
 
-def latest_answer(scores: Snapshot, question: Hashable, key: Hashable, answer: Callable[[], _T]) -> _T:
+def latest_answer[T](scores: Snapshot, question: Hashable, key: Hashable, answer: Callable[[], T]) -> T:
     """Return the answer, which is kept for the latest few keys."""
-    memo: dict[Hashable, _T] = scores.once(question, dict)
+    memo: dict[Hashable, T] = scores.once(question, dict)
     with suppress(KeyError):
         return memo[key]
     found = memo[key] = answer()

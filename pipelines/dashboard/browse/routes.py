@@ -6,7 +6,7 @@ import io
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 from urllib.parse import urlencode
 
 import numpy as np
@@ -306,7 +306,6 @@ def _save(browser: Browser, asked: _Save) -> dict[str, str]:
 # ----------------------------------------------------------------------------------------------------------------------
 # Requests of the plain pages that can take long. A page can ask how far one has come, and ends it by leaving.
 
-_T = TypeVar("_T")
 _CLOSED_BY_CLIENT = 499  # as nginx logs it
 
 
@@ -320,7 +319,7 @@ class LongRequests:
         """Return `step`, `done` and `parts`, or nothing if no pass over the files is running."""
         return self._progress.get(request_id, {})
 
-    async def answer(self, request: Request, work: Callable[[], _T]) -> _T:
+    async def answer[T](self, request: Request, work: Callable[[], T]) -> T:
         """Do the work in a thread. Once the browser has hung up, it stops after the file that it is reading."""
         request_id = request.query_params.get("request_id", "")
         hang_up = asyncio.create_task(_hang_up(request))

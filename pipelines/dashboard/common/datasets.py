@@ -8,7 +8,7 @@ import copy
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 from curation.dataset.job_inputs import public_rows, with_relative_sources
 from curation.dataset.schema import BY_HAND
@@ -43,10 +43,8 @@ _MOST_ROWS = 1000  # of a dataset, about 10 kB each
 _FOLLOWS_AFTER = 5  # times as long as it took to open, a large dataset is opened again for a running job's new clips
 _RETRIES = 2  # a job replaces its small files, and then those that deduplication changes
 
-_T = TypeVar("_T")
 
-
-def despite_compaction(work: Callable[[], _T]) -> _T:
+def despite_compaction[T](work: Callable[[], T]) -> T:
     """Do the work again if a job has replaced a file that it read. It must first refresh, and be safe to repeat."""
     for _ in range(_RETRIES):
         try:

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from html import escape
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import urlencode
 
 from nicegui import Client, app, run, ui
@@ -25,9 +25,6 @@ from pipelines.dashboard.common.registry import Registry
 from pipelines.dashboard.common.static_files import static_link
 from pipelines.report import figures
 from pipelines.report.cards import compared_column
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 def macro(template: str, name: str, *args: Any) -> str:
@@ -84,7 +81,7 @@ def frame(registry: Registry, dataset: OpenDataset | None, here: str, base: str,
             html(navigation(registry, name, here, base, home)).classes("links").style("width: auto")
 
 
-async def background(work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+async def background[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Do work in a thread, so that other browsers need not wait for it. The page shows its progress.
 
     If the tab is closed meanwhile, the work is finished and the caller is cancelled: it has no page to update.
@@ -208,7 +205,7 @@ def add_progress_bar() -> None:
     ui.context.client.storage[_BAR] = bar
 
 
-async def query(work: Callable[[], _T], *, is_saved: bool = True, is_wanted: Callable[[], bool] = lambda: True) -> _T:
+async def query[T](work: Callable[[], T], *, is_saved: bool = True, is_wanted: Callable[[], bool] = lambda: True) -> T:
     """Do work that only reads. It rests while the browser is away, and ends with the tab.
 
     Args:
@@ -220,7 +217,7 @@ async def query(work: Callable[[], _T], *, is_saved: bool = True, is_wanted: Cal
     return await in_thread(exploring(not is_saved)(work), is_wanted)
 
 
-async def in_thread(work: Callable[[], _T], is_wanted: Callable[[], bool] | None = None) -> _T:
+async def in_thread[T](work: Callable[[], T], is_wanted: Callable[[], bool] | None = None) -> T:
     """Without `is_wanted`, the work is finished in any case. If the tab is closed, the caller is cancelled."""
     client = ui.context.client
     progress = _Progress(client, can_stop=is_wanted is not None)
@@ -231,7 +228,7 @@ async def in_thread(work: Callable[[], _T], is_wanted: Callable[[], bool] | None
             if is_wanted is not None and not is_wanted():
                 raise Abandoned
             progress.draw()
-        return cast(_T, task.result())
+        return cast(T, task.result())
     finally:
         progress.end()
         if _is_gone(client):

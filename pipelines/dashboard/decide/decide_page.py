@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial, reduce
-from typing import Any, TypeVar
+from typing import Any
 
 from nicegui import ui
 
@@ -37,7 +37,6 @@ from pipelines.dashboard.common.view import View, read_view, view_of
 from pipelines.dashboard.decide.score_card import FilterCards, Fold, ScoreCard, Switches
 from pipelines.report import figures
 
-_T = TypeVar("_T")
 _CLIPS = 24
 _LONGEST_LINK = 60_000  # characters; servers and proxies refuse longer ones
 _REST_S, _REST_BEFORE_COUNT_S = 0.12, 0.4  # after so long, a handle counts as no longer moving
@@ -191,7 +190,7 @@ class DecidePage:
         finally:
             self._working = False
 
-    async def _query(self, work: Callable[..., _T], *arguments: Any) -> _T:
+    async def _query[T](self, work: Callable[..., T], *arguments: Any) -> T:
         """Raises Abandoned as soon as the person has changed the rules again."""
         return await query(
             partial(work, *arguments), is_saved=bool(self.view.saved), is_wanted=lambda: not self._waiting
