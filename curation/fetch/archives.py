@@ -34,6 +34,13 @@ ROW_GROUP_BYTES = 4 << 30
 
 _CHUNK_BYTES = 4 << 20
 _HEADER_BYTES = 1 << 20
+_EXTENDED_HEADERS = (
+    tarfile.XHDTYPE,
+    tarfile.XGLTYPE,
+    tarfile.SOLARIS_XHDTYPE,
+    tarfile.GNUTYPE_LONGNAME,
+    tarfile.GNUTYPE_LONGLINK,
+)
 _BLOCK_BYTES = 1 << 16  # of requests to a server: a tar's header and the small sidecars behind it
 _STREAM_BYTES = 8 << 20
 _COMPRESSED: dict[bytes, Any] = {b"\x1f\x8b\x08": gzip.open, b"BZh": bz2.open, b"\xfd7z": lzma.open}
@@ -182,9 +189,9 @@ class Archive:
 
     def _in_tar(self) -> Iterator[Stored]:
         self.file.seek(0)
-        with tarfile.open(fileobj=_Headers(self.file), mode="r:") as tar:  # type: ignore[call-overload]
+        with tarfile.open(fileobj=self.file, mode="r:", tarinfo=_Header) as tar:
             while each := tar.next():
-                tar.members.clear()
+                tar.members.clear()  # type: ignore[attr-defined]
                 member = Stored(each.name, each.size, self.size, each.offset_data)
                 if each.issparse() or not each.isreg():
                     self.skipped += not each.isdir()
@@ -254,16 +261,14 @@ class _Part:
         return self._file.read(min(size, self._end - self._file.tell()))
 
 
-class _Headers:
-    """A tar for `tarfile`, which reads an extended header whole, whatever size it claims."""
+class _Header(tarfile.TarInfo):
+    """tarfile reads an extended header whole, whatever size it claims."""
 
-    def __init__(self, file: IO[bytes]) -> None:
-        self.seek, self.tell, self._read = file.seek, file.tell, file.read
-
-    def read(self, size: int) -> bytes:
-        if size > _HEADER_BYTES:
+    def _proc_member(self, tar: tarfile.TarFile) -> Any:
+        """tarfile's hook for subclasses, between a header and what follows it."""
+        if self.type in _EXTENDED_HEADERS and self.size > _HEADER_BYTES:
             raise ValueError(f"a header is larger than the limit of {_HEADER_BYTES >> 20} MiB")
-        return self._read(size)
+        return super()._proc_member(tar)  # type: ignore[misc]
 
 
 @contextmanager
