@@ -12,6 +12,7 @@ from typing import Any
 
 import yaml
 
+from curation import bounded_json
 from curation.url_secrets import without_secrets
 
 _LOADER: type[yaml.SafeLoader] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -163,7 +164,7 @@ def read_json(text: bytes | str) -> Any:
     """The data of a JSON text. Raises ValueError, in one line, for what is not JSON, has a key twice, or cannot be
     written again: NaN, half of a surrogate pair."""
     try:
-        data = json.loads(text, parse_constant=_no_constant, object_pairs_hook=_once)
+        data = bounded_json.loads(text, parse_constant=_no_constant, object_pairs_hook=_once)
         json.dumps(data, ensure_ascii=False).encode()
     except RecursionError:
         raise ValueError("nested too deep") from None

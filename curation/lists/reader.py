@@ -22,6 +22,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from curation import bounded_json
 from curation.fetch.signature import VIDEO_SUFFIXES
 from curation.lists.files import LINE_BYTES, WIDEST, ListError, check_width, open_list, suffix_of
 from curation.lists.times import is_time, span_columns
@@ -309,10 +310,10 @@ def json_items(text: IO[str], name: str) -> Iterator[tuple[int, Any]]:
         for number, line in enumerate(text, 1):
             if line.lstrip().startswith("["):
                 whole = line + text.read()
-                json.loads(whole)  # else what follows would read a list that breaks off
+                bounded_json.loads(whole)  # else what follows would read a list that breaks off
                 yield from _listed(whole, number)
             elif line.strip():
-                yield number, json.loads(line)
+                yield number, bounded_json.loads(line)
     except json.JSONDecodeError as error:
         at = number + error.lineno - 1
         raise ListError(f"{name}, line {at}: not a list in JSON, nor an object a line ({error.msg})") from None

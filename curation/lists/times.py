@@ -2,7 +2,6 @@
 
 import ast
 import datetime
-import json
 import math
 import re
 import unicodedata
@@ -12,6 +11,7 @@ from functools import lru_cache
 from itertools import chain, combinations, product
 from typing import Any, NamedTuple
 
+from curation import bounded_json
 from curation.fetch.member import TIMECODE
 from curation.lists.numbers import number_of
 
@@ -274,7 +274,7 @@ def literal(cell: Any) -> Any:
     if _NUMPY_ARRAY.fullmatch(cell):  # Python would read ['a' 'b'] as ['ab']
         cell = f"[{', '.join(re.findall(_ITEM, cell))}]"
     with suppress(ValueError, RecursionError):  # JSON's parser is thirty times as fast
-        return json.loads(cell if '"' in cell or "\\" in cell else cell.replace("'", '"'))
+        return bounded_json.loads(cell if '"' in cell or "\\" in cell else cell.replace("'", '"'))
     with suppress(ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
         value = ast.literal_eval(cell.strip())
         return list(value) if isinstance(value, tuple) else value

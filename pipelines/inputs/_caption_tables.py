@@ -6,7 +6,6 @@
 """
 
 import io
-import json
 import os
 import posixpath
 import re
@@ -15,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 
+from curation import bounded_json
 from curation.fetch.location import local_path
 from curation.lists.files import ListError, suffix_of
 from curation.lists.layout import Choices, Layout, ListedClip, Video, header_names
@@ -137,7 +137,7 @@ def _caption_in(value: object) -> str | None:
 def _mapping(data: bytes) -> dict[str, object] | None:
     """The JSON object of a file, unless that is the only row of a list."""
     with suppress(ValueError, RecursionError):
-        if isinstance(whole := json.loads(data), dict) and not Video.is_in(list(whole)):
+        if isinstance(whole := bounded_json.loads(data), dict) and not Video.is_in(list(whole)):
             return whole
     return None
 

@@ -5,7 +5,6 @@ videos' paths. Version 2 has a file for each episode and camera, and `meta/episo
 into larger files, and `meta/episodes/chunk-*/file-*.parquet` says where each lies.
 """
 
-import json
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -15,6 +14,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from curation import bounded_json
 from curation.fetch.member import Span
 from curation.lists.layout import ListedClip
 from pipelines.inputs._tree import Tree
@@ -65,7 +65,7 @@ class LeRobot:
         if "info.json" not in names:
             return None
         try:
-            info = json.loads(tree.read(f"{folder}/meta/info.json"))
+            info = bounded_json.loads(tree.read(f"{folder}/meta/info.json"))
         except (ValueError, RecursionError) as error:
             if names.isdisjoint(("episodes", "episodes.jsonl")):
                 return None
@@ -92,7 +92,7 @@ class LeRobot:
     def _rows(self, path: str) -> list[Row]:
         data = self._tree.read(path)
         if path.endswith(".jsonl"):
-            return [dict(json.loads(line)) for line in data.splitlines() if line.strip()]
+            return [dict(bounded_json.loads(line)) for line in data.splitlines() if line.strip()]
         file = pq.ParquetFile(pa.BufferReader(data))
         columns = [name for name in file.schema_arrow.names if not name.startswith("stats/")]
         rows: list[Row] = file.read(columns, use_threads=False).to_pylist()

@@ -1,10 +1,10 @@
 """Files beside a video: `video.txt` is its caption, `video.json` and `video.info.json` give columns."""
 
-import json
 import os
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
+from curation import bounded_json
 from curation.fetch import web_page as _web_page
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, local_path, without_query
@@ -125,7 +125,7 @@ def decoded(data: bytes, reading: Reading) -> str:
 
 
 def _cells(name: str, text: str) -> dict[str, Any]:
-    data = json.loads(text)
+    data = bounded_json.loads(text)
     if not isinstance(data, dict):
         raise ValueError("it is not a JSON object")
     if name.endswith(".info.json") and ("extractor" in data or "formats" in data):
