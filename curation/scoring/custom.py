@@ -3,6 +3,7 @@
 import hashlib
 import importlib
 import inspect
+import io
 import os
 import pickle
 import platform
@@ -11,11 +12,12 @@ import site
 import sys
 import sysconfig
 import traceback
+from annotationlib import Format
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib.metadata import entry_points
 from pathlib import Path
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import Any, Literal, overload
 
 import cloudpickle
@@ -41,7 +43,7 @@ class FunctionScorer(Scorer):
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
         self.__module__, self.__doc__ = function.__module__, function.__doc__
-        parameters = inspect.signature(function).parameters.values()
+        parameters = inspect.signature(function, annotation_format=Format.STRING).parameters.values()
         self._parameters = [
             each.name for each in parameters if each.default is each.empty or each.name in _ALWAYS_GIVEN
         ]
@@ -260,13 +262,27 @@ def _problems(scorer: Scorer) -> Iterator[str]:
         yield "has no method score(self, clips)"
 
 
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """cloudpickle evaluates a function's annotations, which may have names that only a type checker imports."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, FunctionType):
+            try:
+                inspect.get_annotations(value)
+            except NameError:
+                value.__annotations__ = inspect.get_annotations(value, format=Format.STRING)
+        return super().reducer_override(value)
+
+
 def _pickled(scorer: Scorer, folder: str | None) -> bytes:
     """With the code that it uses from the user's own modules, which other nodes do not have."""
     modules = [each for name, each in list(sys.modules.items()) if name != "__main__" and _is_in(each, name, folder)]
     try:
         for module in modules:
             cloudpickle.register_pickle_by_value(module)
-        return bytes(cloudpickle.dumps(scorer))
+        file = io.BytesIO()
+        _Pickler(file).dump(scorer)
+        return file.getvalue()
     except (pickle.PicklingError, TypeError, ValueError, RuntimeError) as error:
         raise ScorerError(f"cannot be sent to workers ({error}); create such objects in Scorer.setup") from None
     finally:

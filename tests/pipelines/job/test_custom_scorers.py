@@ -3,6 +3,7 @@
 import ctypes
 import os
 import sys
+from typing import TYPE_CHECKING
 
 import numpy as np
 import pytest
@@ -21,6 +22,9 @@ from pipelines.spec.changes import Scoring
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import write_short_films
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
 
 SMALL = {"clips": {"min": "1 s", "max": "4 s"}, "scores": {"text": "off"}, "shards": {"write": False}}
 
@@ -263,3 +267,11 @@ def test_a_scorer_reaches_workers_that_do_not_have_its_files(videos, project):
         path.unlink()
     clips = clipmill.curate(videos, project / "out", scorers=[light], preset="none", **SMALL)
     assert all(30 < value < 220 for value in column(clips, "light"))
+
+
+def test_a_scorer_may_be_annotated_with_names_that_only_a_type_checker_knows(curate):
+    @scorer
+    def seen(frames: NDArray) -> int:
+        return len(frames)
+
+    assert all(column(curate(seen), "seen"))
