@@ -89,12 +89,14 @@ class Fence:
 
     @contextmanager
     def staging(self, size: float = math.inf) -> Iterator[str]:
-        """Give a new path in the attempt's folder. What is left there is deleted after the block, or soon."""
+        """Give a new path in the attempt's folder. What is left there is deleted soon, and at once after an error."""
         if self._is_local:
             self.check()
         path = f"{self._folder}/{uuid.uuid4().hex}"
+        has_failed = True
         try:
             yield path
+            has_failed = False
         except FileNotFoundError:
             self.check()
             raise
@@ -106,7 +108,7 @@ class Fence:
                     self._spent_since = time.monotonic()
                 self._spent[path] = size
                 is_due = len(self._spent) >= _SPENT_FILES or sum(self._spent.values()) > _SPENT_BYTES
-            if is_due or time.monotonic() - self._spent_since >= _SPENT_S:
+            if has_failed or is_due or time.monotonic() - self._spent_since >= _SPENT_S:
                 self._delete_spent()
 
     def _delete_spent(self) -> None:
