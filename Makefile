@@ -21,8 +21,6 @@ FOLDER :=
 COVERED := quick,ci
 VERSIONS ?= newest
 export ORT_DISABLE_TELEMETRY := 1
-# Some environments mean "none" by a timeout of years, which overflows in the hub's HTTP client.
-export HF_HUB_ETAG_TIMEOUT := 3600
 # Clipmill refuses a GPU that torch cannot use, so a set-up for the CPU is not shown one.
 ifeq ($(TORCH),cpu)
 ifneq ($(shell command -v nvidia-smi),)

@@ -24,6 +24,7 @@ from curation.weights.packaged import PackagedWeights, WeightsUnavailable, file_
 
 Progress = Callable[[int, int | None], None]
 """Called with bytes so far and bytes in all (None if the server does not say)."""
+_LONGEST_TIMEOUT_S = 24 * 3600  # one of years, which people set to mean none, overflows in the hub's HTTP client
 
 
 def weights_dir() -> Path:
@@ -184,8 +185,9 @@ class HubWeights:
 
     def pull(self, progress: Progress | None = None) -> Path:
         """Download the snapshot; the hub's own progress bars are shown. Raises WeightsUnavailable."""
-        from huggingface_hub import HfApi, hf_hub_download, snapshot_download
+        from huggingface_hub import HfApi, constants, hf_hub_download, snapshot_download
 
+        constants.HF_HUB_ETAG_TIMEOUT = min(constants.HF_HUB_ETAG_TIMEOUT, _LONGEST_TIMEOUT_S)
         try:
             if any("*" in name for name in self.files):
                 # Many repositories hold the same weights twice.

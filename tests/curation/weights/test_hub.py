@@ -78,7 +78,8 @@ def hub(tmp_path: Path) -> Iterator[tuple[dict[str, str], list[str]]]:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         endpoint = f"http://127.0.0.1:{server.server_address[1]}"
-        yield os.environ | {"HF_ENDPOINT": endpoint, "HF_HOME": str(tmp_path), "HF_HUB_OFFLINE": "0"}, fetched
+        online = {"HF_ENDPOINT": endpoint, "HF_HOME": str(tmp_path), "HF_HUB_OFFLINE": "0"}
+        yield os.environ | online | {"HF_HUB_ETAG_TIMEOUT": "1000000000"}, fetched  # as people say "no timeout"
         server.shutdown()
         thread.join()
 

@@ -25,7 +25,7 @@ MODEL = "HuggingFaceTB/SmolVLM-256M-Instruct"
 def weights() -> None:
     """In the hub's cache, where they are or come from the hub: half a gigabyte, for which this process alone goes
     online."""
-    online = {name: value for name, value in os.environ.items() if name != "HF_HUB_OFFLINE"}
+    online = os.environ | {"HF_HUB_OFFLINE": "0", "HF_HUB_ETAG_TIMEOUT": "300"}
     program = f"import huggingface_hub as hub; hub.snapshot_download({MODEL!r}, ignore_patterns='onnx/*')"
     got = subprocess.run([sys.executable, "-c", program], env=online, capture_output=True, text=True)
     if got.returncode:
