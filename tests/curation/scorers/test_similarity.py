@@ -15,6 +15,7 @@ from curation.scorers.aesthetic import LaionAesthetic
 from curation.scorers.embedding.clip_embeddings import ClipSimilarity, preprocess
 from curation.weights.packaged import WeightsUnavailable
 from tests.curation import tiny_open_clip
+from tests.curation.scorers import torchscript_archives
 from tests.media import film_frames
 
 TEXTS = ["a bicycle in a street", "a cartoon rabbit on a meadow", ""]
@@ -92,21 +93,13 @@ def test_weights_run_no_code(tmp_path: Path, published: Path) -> None:
         ClipSimilarity(weights=[config.parent])
 
 
-@pytest.mark.skipif(not hasattr(torch.jit, "script"), reason="torch 2.16 has no TorchScript")
 @pytest.mark.parametrize("how", ["scripted", "traced"])
-def test_clip_reads_a_torchscript_archive_as_openai_publishes(
-    tmp_path: Path, published: Path, how: str, monkeypatch
-) -> None:
+def test_clip_reads_a_torchscript_archive_as_openai_publishes(tmp_path: Path, published: Path, how: str) -> None:
     import open_clip
 
-    reference = open_clip.create_model(f"local-dir:{published}").eval()
+    reference = torchscript_archives.with_known_weights(published)
     open_clip.add_model_config(_config(tmp_path, "tiny-clip"))
-    if how == "scripted":
-        archive = torch.jit.script(_Parameters(reference.state_dict()))
-    else:
-        archive = torch.jit.trace(reference, (torch.zeros(1, 3, 64, 64), open_clip.tokenize(TEXTS)), check_trace=False)
-    archive.save(str(tmp_path / "ViT.pt"))
-    monkeypatch.delattr(torch.jit, "load")  # it would run the archive's code
+    (tmp_path / "ViT.pt").write_bytes(torchscript_archives.stored(how))
     clip = ClipSimilarity(weights=[tmp_path / "ViT.pt"], architecture="tiny-clip")
     with torch.inference_mode():
         expected = reference.encode_text(open_clip.tokenize(TEXTS), normalize=True).numpy()
@@ -119,26 +112,6 @@ def _config(folder: Path, name: str) -> Path:
     path = folder / f"{name}.json"
     path.write_text(json.dumps(tiny_open_clip.CLIP))
     return path
-
-
-class _Parameters(torch.nn.Module):
-    """A module tree whose state dict is the given one in half precision, with OpenAI's three extra buffers."""
-
-    def __init__(self, state: dict[str, torch.Tensor]) -> None:
-        super().__init__()
-        for extra, value in (("input_resolution", 64), ("context_length", 77), ("vocab_size", 49408)):
-            self.register_buffer(extra, torch.tensor(value))
-        for name, value in state.items():
-            module: torch.nn.Module = self
-            *parents, last = name.split(".")
-            for parent in parents:
-                if not hasattr(module, parent):
-                    module.add_module(parent, torch.nn.Module())
-                module = getattr(module, parent)
-            module.register_buffer(last, value.half())
-
-    def forward(self) -> int:
-        return 0
 
 
 def test_clip_refuses_weights_of_another_architecture(published: Path) -> None:
