@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs clipmill into a virtual environment of its own: deploy/install.sh FOLDER [cpu|gpu]
 #
-# The Dockerfiles run this, and so can anybody without a container engine. It needs python3 (3.14) with venv.
+# The Dockerfiles run this, and so can anybody without a container engine. It needs python3.14 with venv, or PYTHON.
 # Both kinds install the versions that the tests run with, so that CPU and GPU nodes can join one Ray cluster.
 # TORCH_BACKEND (cpu, cu126, ...) chooses a build of torch from PyTorch's index; FIND_LINKS names a folder of wheels.
 set -eu
@@ -10,7 +10,7 @@ target=${1:?usage: deploy/install.sh FOLDER [cpu|gpu]}
 kind=${2:-cpu}
 case $kind in cpu | gpu) ;; *) echo "install.sh: $kind: choose cpu or gpu" >&2 && exit 2 ;; esac
 
-python3 -m venv "$target"
+"${PYTHON:-python3.14}" -m venv "$target"
 "$target/bin/python" -m pip install --quiet uv
 set -- --quiet --compile-bytecode --python "$target/bin/python" --override "$here/overrides.txt"
 [ -n "${FIND_LINKS:-}" ] && set -- "$@" --find-links "$FIND_LINKS"
