@@ -135,7 +135,7 @@ class SourceActor:
                 elif isinstance(part, StepsFinished):
                     yield message("progress", uri, asdict(part))
                 else:
-                    row = part.row | ({} if source.size is None else {"size_bytes": source.size})
+                    row: dict[str, Any] = part.row | ({} if source.size is None else {"size_bytes": source.size})
                     if row["message"]:  # the user has never seen the temporary copy
                         row["message"] = row["message"].replace(source.path, uri)
                     return SourceReport(row, part.segments)

@@ -31,6 +31,7 @@ from curation.video.bitstream import nal_units
 from curation.video.bitstream.packed import relabelled
 from curation.video.color import BT709
 from curation.video.info import VideoInfo
+from curation.video.rational import as_fraction
 
 logger = logging.getLogger(__name__)
 
@@ -189,7 +190,7 @@ class Job:
             data = without_user_data(data)
             with suppress(av.error.FFmpegError):  # a bitstream that the filter cannot parse keeps the container's tags
                 data = retagged(data, info)
-                data = with_header_rate(data, info, self.stream.codec_context.framerate)
+                data = with_header_rate(data, info, as_fraction(self.stream.codec_context.framerate))
         # FFmpeg drops the key frame after a splice in HEVC where its count (POC) is that of one of ours that it still
         # holds. A broken link is to forget these, and so FFmpeg does, but too late if its parameter set equals ours.
         spliced = self.codec == "hevc" and layout.start < layout.copy_start < layout.end
@@ -356,12 +357,12 @@ def retagged(data: bytes, info: VideoInfo) -> bytes:
 _NO_RATE_FPS = 1000  # from here on, FFmpeg takes a header's rate for a time base
 
 
-def with_header_rate(data: bytes, info: VideoInfo, stated_fps: Fraction | None) -> bytes:
+def with_header_rate(data: bytes, info: VideoInfo, stated_fps: Fraction) -> bytes:
     """Return a clip in H.264 whose header states a frame rate, where the source's has only its time base.
 
     Without one, FFmpeg 5 gives reordered frames no duration, and torchcodec then answers a time with the next frame.
     """
-    if info.codec != "h264" or (stated_fps or 0) < _NO_RATE_FPS:
+    if info.codec != "h264" or stated_fps < _NO_RATE_FPS:
         return data
     rate = info.nominal_rate
     if not keeps_to_rate(info):

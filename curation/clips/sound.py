@@ -23,6 +23,7 @@ from av.audio.resampler import AudioResampler
 from av.audio.stream import AudioStream
 
 from curation.video.audio import to_mono, to_stereo, within_full_scale
+from curation.video.rational import as_fraction
 
 # Copied: every packet decodes without the ones before it (but for the overlap of one transform window). Not MP3, whose
 # packets borrow bits from earlier ones; a copied clip of it begins with a decoding error.
@@ -48,9 +49,8 @@ class SoundReader:
     """Takes the audio packets of a film as they come and gives each clip its part."""
 
     def __init__(self, stream: AudioStream) -> None:
-        assert stream.time_base is not None
         self.stream = stream
-        self.base = Fraction(stream.time_base)
+        self.base = as_fraction(stream.time_base)
         self.codec = stream.codec_context.codec.canonical_name
         self.copies = self.codec in COPIED_CODECS
         self._waiting: deque[av.Packet] = deque()

@@ -42,6 +42,7 @@ def _write(runs: Sequence[Sequence[str]], path: str) -> str:
                 shift_s, before_s = Fraction(0) if end_s is None else end_s - start_s, dict(decoded_s)
                 timed = map(_packets, own, copies, repeat(start_s), repeat(shift_s))
                 for time_s, packet in heapq.merge(*timed, key=lambda each: each[0]):
+                    assert packet.stream is not None
                     index = packet.stream.index
                     if index and index in before_s and time_s <= before_s[index]:
                         continue  # the audio of the run before has lasted longer than its video

@@ -3,13 +3,13 @@
 import os
 from collections import deque
 from contextlib import suppress
-from inspect import signature
 from typing import Any, cast
 
 from s3fs import S3FileSystem
 
 _SMALL_BYTES = 64 << 20  # s3fs copies a much larger object in parts
 _REMEMBERED = 256
+_WHOLE = {"max_concurrency": 1}  # else s3fs asks for the size, to fetch an object in parts
 
 
 class S3Files(S3FileSystem):  # type: ignore[misc]
@@ -20,8 +20,6 @@ class S3Files(S3FileSystem):  # type: ignore[misc]
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         self._small: deque[str] = deque(maxlen=_REMEMBERED)  # the objects that it has just written
-        asks_for_size = "max_concurrency" in signature(super()._cat_file).parameters  # to fetch an object in parts
-        self._whole = {"max_concurrency": 1} if asks_for_size else {}
 
     @classmethod
     def like(cls, plain: S3FileSystem) -> S3Files:
@@ -46,7 +44,7 @@ class S3Files(S3FileSystem):  # type: ignore[misc]
         return [each["name"] for each in await self._lsdir(self._strip_protocol(path), delimiter="")]
 
     async def _cat_file(self, path: str, *arguments: Any, **options: Any) -> Any:
-        return await super()._cat_file(path, *arguments, **(self._whole | options))
+        return await super()._cat_file(path, *arguments, **(_WHOLE | options))
 
     async def _pipe_file(self, path: str, data: bytes, **options: Any) -> None:
         await super()._pipe_file(path, data, **options)

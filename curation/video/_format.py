@@ -17,6 +17,7 @@ from av.video.frame import VideoFrame
 from curation.errors import CannotDecode
 from curation.video.bitstream import nal_units
 from curation.video.color import UNSUPPORTED_MATRICES, Color
+from curation.video.rational import as_fraction
 
 MAX_PIXELS, MAX_SIDE_PX = 8192 * 8192, 16384
 DECODER_LIMIT = {"max_pixels": str(MAX_PIXELS + 128 * MAX_SIDE_PX)}  # decoders count the padding of rows
@@ -131,13 +132,8 @@ class FormatChanges:
                 check_supported(self._path, context.width, context.height, Color())
             return None
         check_supported(self._path, frame.width, frame.height, Color.of(frame))
-        aspect, rate = _fraction(context.sample_aspect_ratio), _fraction(context.framerate)
+        aspect, rate = as_fraction(context.sample_aspect_ratio) or None, as_fraction(context.framerate) or None
         return Format(frame.width, frame.height, aspect, frame.format.name, Color.of(frame), rate, extradata)
-
-
-def _fraction(rational: Fraction | None) -> Fraction | None:
-    """Convert PyAV's rational number. One that is not set is zero."""
-    return Fraction(rational) if rational else None
 
 
 def _header(codec: str, packet: memoryview, extradata: bytes | None) -> bytes:

@@ -34,6 +34,7 @@ from curation.video.crop import usable_crop, with_left_margin
 from curation.video.info import Note, VideoInfo, _in_format
 from curation.video.not_flat import layout_of_tags, projection_of_tags, refuse_dolby_vision
 from curation.video.opening import open_video
+from curation.video.rational import as_fraction
 from curation.video.timeline import FrameTimes, continued, find_rate, is_gap, usual_step
 
 _UNTIMED_SHARE = 0.1  # of frames without a time, which are left out: more are not passed over in silence
@@ -164,10 +165,10 @@ def _indexed(path: str | Path, times: np.ndarray | None, audio_track: int | str 
             height=size[1],
             rotation=rotation,
             flipped=flipped,
-            sample_aspect_ratio=Fraction(aspect),
+            sample_aspect_ratio=as_fraction(aspect),
             color_range={1: "tv", 2: "pc"}.get(int(context.color_range or 0), "unspecified"),
             color_space=str(int(context.colorspace or 2)),
-            time_base=Fraction(stream.time_base),  # PyAV 19 has its own, narrower type
+            time_base=as_fraction(stream.time_base),
             nominal_rate=nominal,
             pts=pts,
             packet_size=sizes,
@@ -324,16 +325,16 @@ class _PacketScan:
 
 def _nominal_rate(stream: VideoStream, pts: np.ndarray) -> Fraction:
     """Frames per second by the header, unless its frames follow each other otherwise: it may name the clock's rate."""
-    said = [Fraction(each) for each in (stream.average_rate, stream.guessed_rate) if each]
+    said = [as_fraction(each) for each in (stream.average_rate, stream.guessed_rate) if each]
     if len(pts) < 3:
         return said[0] if said else Fraction(25)
-    assert stream.time_base is not None
-    usual = int(np.median(np.diff(pts))) * stream.time_base
-    mean = Fraction(int(pts[-1] - pts[0]), len(pts) - 1) * stream.time_base
+    time_base = as_fraction(stream.time_base)
+    usual = int(np.median(np.diff(pts))) * time_base
+    mean = Fraction(int(pts[-1] - pts[0]), len(pts) - 1) * time_base
     steps = np.diff(pts)
-    gaps = is_gap(steps, usual_step(pts), stream.time_base)
+    gaps = is_gap(steps, usual_step(pts), time_base)
     if gaps.any():  # the header's average counts them
-        mean = Fraction(int(steps[~gaps].sum()), int((~gaps).sum())) * stream.time_base
+        mean = Fraction(int(steps[~gaps].sum()), int((~gaps).sum())) * time_base
         return next((rate for rate in said if abs(rate * mean - 1) < 0.01), (1 / mean).limit_denominator(1001))
     fitting = [rate for rate in said if any(Fraction(1, 2) <= rate * step <= 2 for step in (usual, mean))]
     return fitting[0] if fitting else 1 / usual

@@ -184,7 +184,7 @@ def _candidates(changes: Changes) -> Iterator[list[float]]:
     yield usual[~removes_the_dips].tolist()
     if stutter(changes) > _MIN_REPEATS:
         # Where the cadence falters, some repeats must stay to keep the other frames at their times.
-        yield from ([measured + left * (1 - measured)] for left in _LEFT)
+        yield from ([measured + left * (1 - measured)] for left in _LEFT.tolist())
 
 
 def _kept_at(changes: Changes, fraction: float) -> NDArray[np.int64]:

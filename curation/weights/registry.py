@@ -132,7 +132,7 @@ def _choice(role: str, wanted: Mapping[str, Any]) -> Choice:
     elif "revision" in wanted:
         if not any(isinstance(each, HubWeights) for each in chosen):
             raise ValueError(f"{role}: {name} does not come from the hub, so it has no revision")
-        other = {"revision": wanted["revision"], "sha256": "", "file": None}
+        other: dict[str, Any] = {"revision": wanted["revision"], "sha256": "", "file": None}
         chosen = tuple(replace(each, **other) if isinstance(each, HubWeights) else each for each in chosen)
     batch = wanted.get("batch")
     if batch is not None and not implementation.batched:

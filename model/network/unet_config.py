@@ -57,7 +57,7 @@ class UNetConfig:
     def __post_init__(self) -> None:
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
-            if field.type == "int" and not (isinstance(value, int) and value > 0):
+            if field.type is int and not (isinstance(value, int) and value > 0):
                 raise ValueError(f"UNetConfig.{field.name} is {value!r}; a whole number of at least 1 is needed")
         for name in ("block_out_channels", "num_attention_heads"):
             value = getattr(self, name)

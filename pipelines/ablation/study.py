@@ -220,7 +220,7 @@ def prepare(asked: Asked, folder: Path, start: Start, say: Callable[[str], None]
         except DrawError as error:
             raise StudyError(f"{each.name}: {error}") from None
         _lay_out(each, drawn, places, folder)
-        facts = {"size": drawn.size, "held_out": len(drawn.held_out), "films_apart": drawn.films_apart}
+        facts: dict[str, Any] = {"size": drawn.size, "held_out": len(drawn.held_out), "films_apart": drawn.films_apart}
         laid_out.append(Comparison(**asdict(each) | facts))
     load = Load(survey["steps"], survey["train_s"], max(each.held_out for each in laid_out), survey["video_s"])
     epochs = survey["samples"] / min(each.size for each in laid_out)

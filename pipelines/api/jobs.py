@@ -72,7 +72,8 @@ def curate(
     """
     names, objects = _named(scorers)
     uris = [local_uri(os.fspath(each)) for each in ([videos] if isinstance(videos, str | os.PathLike) else videos)]
-    data = spec | {"input": {**spec.get("input", {}), "uris": uris}, "output": os.fspath(output), "scorers": names}
+    inputs = {**spec.get("input", {}), "uris": uris}
+    data: dict[str, Any] = spec | {"input": inputs, "output": os.fspath(output), "scorers": names}
     with job_locked(os.fspath(output)):
         if add:
             data = adding_to(os.fspath(output), uris, names)

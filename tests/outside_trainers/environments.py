@@ -10,8 +10,6 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.deploy.fresh_install import find_python
-
 
 class Release(NamedTuple):
     requirements: tuple[str, ...]
@@ -54,11 +52,24 @@ def install(trainer: str) -> Path:
     uv = [Path(sys.executable).with_name("uv"), "--quiet"]
     # PyTorch's own index does not say when a file was published.
     variables = {name: value for name, value in os.environ.items() if name != "UV_TORCH_BACKEND"}
-    subprocess.run([*uv, "venv", "--python", find_python(FOLDER, PYTHON), environment], check=True)
+    subprocess.run([*uv, "venv", "--python", _interpreter(uv), environment], check=True)
     options = ["--python", environment, "--exclude-newer", release.day]
     subprocess.run([*uv, "pip", "install", *options, *release.requirements], env=variables, check=True)
     record.write_text(repr(release))
     return environment
+
+
+def _interpreter(uv: list[str | Path]) -> str:
+    """An installed interpreter of the trainers' version, or else conda-forge's."""
+    search = [*uv, "python", "find", "--system", "--no-python-downloads", "--no-project", PYTHON]
+    if found := subprocess.run(search, capture_output=True, text=True).stdout.strip():
+        return found
+    assert shutil.which("micromamba"), f"no Python {PYTHON} is installed; get one with: uv python install {PYTHON}"
+    prefix = FOLDER / f"python{PYTHON}"
+    if not (prefix / "bin/python").exists():
+        channel = ["--override-channels", "-c", "conda-forge"]
+        subprocess.run(["micromamba", "create", "-q", "-y", "-p", prefix, *channel, f"python={PYTHON}"], check=True)
+    return str(prefix / "bin/python")
 
 
 def run(trainer: str, folder: Path, *command: object) -> None:

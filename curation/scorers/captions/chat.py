@@ -131,7 +131,7 @@ class _Asker:
         self._counting = Lock()
 
     def _ask(self, messages: Sequence[Mapping[str, Any]], **how: Any) -> Answer:
-        options = {"max_tokens": self.question.tokens, "temperature": self.question.temperature}
+        options: dict[str, Any] = {"max_tokens": self.question.tokens, "temperature": self.question.temperature}
         answer = self._client.ask(messages, **options | how)
         with self._counting:
             self.spent.update(caption_tokens_in=answer.tokens_in, caption_tokens_out=answer.tokens_out)

@@ -172,7 +172,7 @@ def _freezes(distances: _Distances) -> Iterator[range]:
 
 def _ends_suddenly(speeds: NDArray[np.float32]) -> bool:
     """Return whether motion is steady right up to a held frame. The speeds begin at that frame."""
-    least = min(speeds[0], np.quantile(speeds, _PAUSES))
+    least = np.minimum(speeds[0], np.quantile(speeds, _PAUSES))
     return bool(least > max(_MOVING, _SUDDEN * np.median(speeds)))
 
 

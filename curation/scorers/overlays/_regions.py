@@ -93,7 +93,7 @@ def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Rect
         own_marks = [mark for mark, _ in marks if _touches(mark, [box])]
         lasting += [mark for mark in own_marks if not _is_in_corner(mark, picture)]  # these were read as text
         whole = _around([box, *lines, *lasting, *own_marks])
-        cues = {"bias": 1.0, "peak": _log_odds(peaks.max()), "text": bool(lines), "lasting_text": bool(lasting)}
+        cues = {"bias": 1.0, "peak": _log_odds(float(peaks.max())), "text": bool(lines), "lasting_text": bool(lasting)}
         scene_changes = np.median(np.ptp(whole.of(frames), axis=0)) > _CHANGE_LEVELS
         cues["faint_line"] = bool(own_wide and scene_changes and not lines)
         cues["shared_mark"] = bool(own_marks)

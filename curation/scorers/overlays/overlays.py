@@ -181,7 +181,7 @@ class OverlaySearch:
         count, faces = len(view.frames), []
         for at in evenly(np.arange(count), FACE_FRAMES) if may_crop else [count // 2]:
             seen = [Face(box.within(view.picture), p) for box, p in self._face_network.find(view.frames[at])]
-            faces += faces_of_scene(seen, _certain(found, view.timeline.numbers[at]))
+            faces += faces_of_scene(seen, _certain(found, int(view.timeline.numbers[at])))
         return faces
 
 

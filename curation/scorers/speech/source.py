@@ -29,7 +29,7 @@ class SourceSpeech:
         return np.asarray((probabilities[steps] * has_audio).mean(axis=1), np.float64)
 
     @cached_property
-    def _steps(self) -> tuple[NDArray[np.float64], NDArray[np.float32]]:
+    def _steps(self) -> tuple[NDArray[np.floating], NDArray[np.float32]]:
         times: list[NDArray[np.floating]] = [np.zeros(0)]
         found: list[NDArray[np.float32]] = [np.zeros(0, np.float32)]
         for block in source_audio(self._info, RATE):

@@ -28,7 +28,7 @@ def craft_on_cpu(state: Mapping[str, Any], threads: int | None) -> Callable[[NDA
     return lambda batch: np.asarray(network([np.ascontiguousarray(batch)])[0]).transpose(0, 2, 3, 1)
 
 
-def _layers(weights: Mapping[str, NDArray[np.float32]]) -> tuple[Any, Any]:
+def _layers(weights: Mapping[str, NDArray[np.floating]]) -> tuple[Any, Any]:
     """Input and output of the graph."""
     layer = openvino().opset13
 

@@ -48,6 +48,7 @@ def _unpacked(packets: Iterable[av.Packet], stream: VideoStream) -> Iterator[av.
     group: list[av.Packet] = []  # a frame that others refer to, and the B-frames stored after it
     try:
         for packet in packets:
+            assert packet.stream is not None
             if packet.stream.index != stream.index:  # of an empty packet, stream_index is 0 whatever its stream
                 yield packet
                 continue
@@ -83,7 +84,8 @@ def _kind(packet: av.Packet) -> int | None:
 def _chunk_times(group: list[av.Packet]) -> Sequence[int | None]:
     """In increasing order. AVI states them; a remux has guessed presentation times, and may have shuffled them."""
     guessed = [packet.pts for packet in group if packet.pts is not None]
-    if not group or len(guessed) < len(group) or group[0].stream.container.format.name == "avi":
+    stream = group[0].stream if group else None
+    if stream is None or len(guessed) < len(group) or stream.container.format.name == "avi":
         return [packet.dts for packet in group]
     step = group[0].duration or 1  # MPEG-TS splits a chunk itself, and gives its two frames one time
     times: list[int] = list(accumulate(sorted(guessed), lambda before, at: at if at > before else before + step))

@@ -363,7 +363,7 @@ def _field(nal: bytes, sps: _Sps) -> _Field | None:
 def _paired(packets: Iterable[av.Packet], index: int, reader: _FieldReader) -> Iterator[av.Packet]:
     first, awaited = None, None
     for packet in packets:
-        if packet.size and packet.stream.index != index:
+        if packet.size and packet.stream_index != index:
             yield packet
             continue
         field = reader.lone_field(packet) if packet.size else None

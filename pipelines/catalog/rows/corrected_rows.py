@@ -194,7 +194,7 @@ def _corrected(
     """`measured`: the clip's scores by the key of the correction that they saw, the latest last."""
     rectangle = json.loads(crop) if crop else None
     key = _State.of(parts[0], footage, crop).key
-    row = dict(next((each for each in parts if each["clip_id"] == clip_id), parts[0]), clip_id=clip_id)
+    row: dict[str, Any] = dict(next((each for each in parts if each["clip_id"] == clip_id), parts[0]), clip_id=clip_id)
     states = {name: _State.parsed(name).usable(scores) for name, scores in measured.items()}
     if not (footage or rectangle):  # with only marks, the stored scores are nearer than those of another state
         states = {key: states.get(key, {})}

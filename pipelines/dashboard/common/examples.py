@@ -4,6 +4,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import Any
 
 from pipelines.catalog.scores.videos import videos_without_clips
 from pipelines.catalog.statistics.filters import dropping_filters
@@ -30,7 +31,7 @@ def edges_html(
         column, shown = judged_score(data.snapshot, bound.rule.score, bound.crop).column, []
         compared = compared_column(data.snapshot, bound)
         for place, look in edges[bound.rule.score]:
-            row = rows[place] | {"reasons": [], "look": look, "query": view.query()}
+            row: dict[str, Any] = rows[place] | {"reasons": [], "look": look, "query": view.query()}
             row["choice"] = chosen.get(row["clip_id"], "")
             row["badge"] = formatting.score(row[column], compared)
             shown.append(row | shown_with_outline(row, 1.0 if bound.crop else None))

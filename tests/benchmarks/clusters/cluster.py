@@ -75,7 +75,11 @@ def nodes(number: int, cpus: int) -> Iterator[Cluster]:
         patch.dict(os.environ, RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER="0"),
         patch("ray._private.ray_constants.ENABLE_RAY_CLUSTER", False),  # this process has read the variable already
     ):
-        cluster = Cluster(initialize_head=True, head_node_args={"num_cpus": 0, "include_dashboard": False} | SMALL_NODE)
+        cluster = Cluster(
+            initialize_head=True,
+            enable_token_auth=False,
+            head_node_args={"num_cpus": 0, "include_dashboard": False} | SMALL_NODE,
+        )
         try:
             for _ in range(number):
                 cluster.add_node(num_cpus=cpus, memory=4 << 30, **SMALL_NODE)

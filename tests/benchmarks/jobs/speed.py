@@ -14,9 +14,9 @@ Data-Juicer cuts and measures motion as in `clean_peer`, which says how to insta
 Its text filter is left out, as it takes most of its time on a CPU.
 
 The benchmark needs ffmpeg, and video2dataset 1.3.0 in an environment of its own, for it pins a torch of 2023 with
-CUDA. It runs with the CPU build of today's torch (Python 3.11):
+CUDA. It runs on Python 3.11, with the CPU build of torch 2.13:
 
-    uv venv v2d && . v2d/bin/activate
+    uv venv --python 3.11 v2d && . v2d/bin/activate
     uv pip install 'fire<0.6' requests ffmpeg-python yt-dlp fsspec webdataset webvtt-py wandb tqdm timeout-decorator \
         scenedetect==0.6.2 'opencv-python-headless<5' decord torch==2.13.0 langdetect torchdata==0.7.1 omegaconf \
         einops transformers Pillow accelerate scipy soundfile 'numpy<2' 'setuptools<81' pyarrow==15.0.2 'pandas<2.3'

@@ -34,6 +34,7 @@ def test_scores_that_are_others_under_the_same_file_names_are_read_anew(tmp_path
     assert not opened.what_if(parse_rules(RULES), recorded).outdated
     exchange_scores(made)
     if scheme:
+        dataset.storage.fs.rm(f"{dataset.storage.base}/clips/*")  # unlike a store, it would keep the objects' times
         dataset.storage.fs.put(f"{made}/clips/*", f"{dataset.storage.base}/clips/")
     assert opened.refresh() is not before
     assert opened.what_if(parse_rules(RULES), recorded).outdated

@@ -113,7 +113,8 @@ class Card(clipmill.Scorer):
     def setup(self, context): self.device = context.device
     def score(self, clips): return [f"GPU {os.environ['CUDA_VISIBLE_DEVICES']} as {self.device}"] * len(clips)
 
-nodes, small = Cluster(), {"object_store_memory": 100 << 20, "dashboard_agent_listen_port": 0}
+nodes = Cluster(enable_token_auth=False)
+small = {"object_store_memory": 100 << 20, "dashboard_agent_listen_port": 0}
 with no_usage_requests():
     nodes.add_node(num_cpus=2, num_gpus=0, include_dashboard=False, **small)
     nodes.add_node(num_cpus=1, num_gpus=1, **small)

@@ -134,7 +134,7 @@ def small():
     ports = ("dashboard_agent_listen_port", "metrics_agent_port", "metrics_export_port", "runtime_env_agent_port")
     return {"object_store_memory": 100 << 20} | {name: int(sys.argv.pop()) for name in ports}
 
-nodes = Cluster()
+nodes = Cluster(enable_token_auth=False)
 with no_usage_requests():
     nodes.add_node(num_cpus=1, include_dashboard=False, **small())
     os.environ["IS_BAD"] = "yes"

@@ -29,6 +29,8 @@ QUICK_TO_NOTICE = {
 """The environment of a Ray that notices within seconds that a node is dead."""
 _ACTOR = "ray::Worker"  # the title of its process
 _RANK = "ray::RayTrainWorker"
+_NODES: list[Any] = []
+"""A forked process drops the exit handlers, which alone hold an ended node, and would crash in its destructor."""
 
 
 def free_port() -> int:
@@ -96,10 +98,11 @@ class Rig:
         self.dashboard = port or free_port()  # another at each attempt: a dashboard that came up late keeps its own
         shared = {"object_store_memory": 256 << 20, "dashboard_agent_listen_port": 0}
         head = shared | {"num_cpus": 2, "include_dashboard": True, "dashboard_port": self.dashboard}
-        self._cluster = Cluster()
+        self._cluster = Cluster(enable_token_auth=False)
         with no_usage_requests():
-            self._cluster.add_node(**head)
+            _NODES.append(self._cluster.add_node(**head))
         self._node = self._cluster.add_node(num_cpus=self.node_cpus, **shared)
+        _NODES.append(self._node)
 
     def __exit__(self, *_: object) -> None:
         if self._service is not None:
