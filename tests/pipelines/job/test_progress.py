@@ -112,8 +112,8 @@ def test_ctrl_c_while_a_command_loads_is_an_interruption_too(monkeypatch: pytest
     def interrupted(name: str) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("pipelines.commands.main.importlib.import_module", interrupted)
     monkeypatch.setattr("sys.argv", ["/somewhere/clipmill", "curate", "films"])
+    monkeypatch.setattr("pipelines.commands.main.importlib.import_module", interrupted)
     result = CliRunner().invoke(main, ["curate", "films"])
     assert result.exit_code == 130
     assert "clipmill: interrupted; what is finished is kept. Continue with: clipmill curate films" in result.output
