@@ -80,7 +80,11 @@ class TokenStore:
 
     def is_in_use(self) -> bool:
         """Return whether a token was ever made. The file outlives the last one, so revoking that opens nothing."""
-        return self.path.exists()
+        try:
+            self.path.stat()  # `exists` would take a folder that cannot be read for one without tokens
+        except FileNotFoundError, NotADirectoryError:
+            return False
+        return True
 
     def make(self, name: str, role: Role, days: float | None = None) -> str:
         """Make a token and give it, this once. Raises TokenError when the name is taken."""

@@ -305,3 +305,11 @@ def test_require_token_holds_on_loopback(store: TokenStore, tmp_path: Path, monk
     http = served(store, tmp_path, monkeypatch, "--require-token")
     assert http.get("/api/jobs").status_code == 401
     assert http.get("/api/jobs", headers=bearer(token) | {"Host": "proxy.example"}).status_code == 200
+
+
+def test_tokens_that_cannot_be_reached_are_not_taken_for_none(tmp_path: Path) -> None:
+    """Else everybody would be let in. A loop of links stands for any such error, since root may read every folder."""
+    assert not TokenStore(tmp_path / "none/tokens.json").is_in_use()
+    (tmp_path / "loop").symlink_to("loop")
+    with pytest.raises(OSError, match="loop"):
+        TokenStore(tmp_path / "loop/tokens.json").is_in_use()
