@@ -10,6 +10,7 @@ import tempfile
 import zipfile
 import zlib
 from collections.abc import Iterator, Mapping
+from compression.zstd import ZstdError
 from contextlib import ExitStack, contextmanager
 from typing import IO, Any, NamedTuple
 
@@ -46,6 +47,7 @@ _STREAM_BYTES = 8 << 20
 _COMPRESSED: dict[bytes, Any] = {b"\x1f\x8b\x08": gzip.open, b"BZh": bz2.open, b"\xfd7z": lzma.open}
 _DAMAGE = (
     *(zipfile.BadZipFile, tarfile.TarError, pa.ArrowException, zlib.error, lzma.LZMAError, EOFError, ValueError),
+    ZstdError,
     RuntimeError,  # zipfile's word for an encrypted member or an unknown compression
 )
 

@@ -8,6 +8,7 @@ import re
 import sys
 import tarfile
 import threading
+import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -302,3 +303,14 @@ def test_what_exceeds_a_limit_is_a_row_that_names_it(
     (row,) = run(path.parent, tmp_path / "out").sources().to_pylist()
     assert row["reason"] == "too_large"
     assert "more than the limit of 0" in row["message"]
+
+
+def test_a_damaged_member_in_zstandard_is_damage_and_no_outage(tmp_path: Path, videos: list[bytes]) -> None:
+    (tmp_path / "in").mkdir()
+    path = tmp_path / "in/a.zip"
+    with zipfile.ZipFile(path, "w", zipfile.ZIP_ZSTANDARD) as archive:
+        archive.writestr("0.mp4", videos[0])
+        archive.writestr("1.mp4", videos[1])
+    path.write_bytes(path.read_bytes().replace(b"\x28\xb5\x2f\xfd", b"none", 1))  # the first frame's magic number
+    reasons = run(path.parent, tmp_path / "out").sources().sort_by("source_uri")["reason"]
+    assert reasons.to_pylist() == ["damaged_archive", None]
