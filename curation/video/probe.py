@@ -239,7 +239,7 @@ def _as_played(
 
 
 def _delay_s(container: av.container.InputContainer, stream: VideoStream) -> float:
-    if stream.start_time is None or stream.time_base is None or container.start_time is None:
+    if stream.start_time is None or not stream.time_base or container.start_time is None:
         return 0.0
     return max(0.0, float(stream.start_time * stream.time_base) - container.start_time / av.time_base)
 

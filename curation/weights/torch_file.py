@@ -23,6 +23,7 @@ _TYPES = {
     "DoubleStorage": "<f8",
     "LongStorage": "<i8",
     "IntStorage": "<i4",
+    "BoolStorage": "?",
 }
 
 
@@ -83,6 +84,8 @@ class _Unpickler(pickle.Unpickler):
             return OrderedDict
         if (module, name) == ("torch._utils", "_rebuild_tensor_v2"):
             return _tensor
+        if (module, name) == ("torch._utils", "_rebuild_parameter"):
+            return lambda tensor, *_: tensor
         if module == "torch" and name in _TYPES:
             return _TYPES[name]
         if module.partition(".")[0] == "__torch__":

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.quick
 def file(tmp_path: Path) -> Path:
     weight = torch.arange(24, dtype=torch.float32).reshape(2, 3, 4)
     state = {"weight": weight, "view": weight.permute(2, 0, 1)[1:], "number": torch.tensor(7)}
+    state |= {"mask": weight > 5, "parameter": torch.nn.Parameter(weight + 1, requires_grad=False)}
     torch.save(state, tmp_path / "a.pth", _use_new_zipfile_serialization=False)
     return tmp_path / "a.pth"
 

@@ -92,7 +92,7 @@ def test_a_run_resumes_without_the_lora_that_it_started_from(tmp_path, shards, w
 
 
 def test_a_lora_is_read_by_a_process_that_has_loaded_no_model(first):
-    """As `train recipe --lora` does. On some machines, diffusers cannot be imported without a repair of torchvision."""
+    """As `train recipe --lora` does."""
     program = (
         f"import pathlib, model.families.wan.lora as lora; print(lora.read_adapters(pathlib.Path('{first}')).rank)"
     )
