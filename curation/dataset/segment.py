@@ -91,7 +91,8 @@ def parquet_options(table: pa.Table) -> dict[str, Any]:
     # Dictionaries and statistics make vectors no smaller, and several times as slow to write and to read.
     flat = [name for name in table.column_names if name not in _VECTORS]
     chosen = flat if len(flat) < table.num_columns else True
-    return {"compression": "zstd", "use_dictionary": chosen, "write_statistics": chosen}
+    # A search takes embeddings straight from pages of this version.
+    return {"compression": "zstd", "use_dictionary": chosen, "write_statistics": chosen, "data_page_version": "1.0"}
 
 
 def media_file(name: str, clips: Iterable[FinishedClip]) -> tuple[memoryview, list[dict[str, Any]]]:

@@ -12,8 +12,7 @@ pytestmark = pytest.mark.quick
     [
         ("clips: {min: 5 s}\nother: 1\nclips: {mode: exact}", "line 3: the key 'clips' is there twice"),
         ("a:\n  - {b: 1, 'b': 2}", "line 2: the key 'b' is there twice"),
-        ("[" * 500 + "]" * 500, "nested too deep"),
-        ("[" * 5000, "exceeded maximum nesting depth"),  # LibYAML looks ahead, and meets its own limit first
+        ("[" * 5000, "nested too deep"),
         ("a: 2026-13-01", "month must be in 1..12"),
         (b"a: \xff", "can't decode byte"),
         ("a: [", "while parsing a flow"),
