@@ -21,6 +21,7 @@ class WebFiles(HTTPFileSystem):  # type: ignore[misc]
         """`silent_s`: after which a server that sends nothing is given up."""
         timeout = ClientTimeout(total=None, sock_connect=silent_s, sock_read=silent_s)
         ours = {"timeout": timeout, "requote_redirect_url": False, "middlewares": (_route,)}
+        options.setdefault("retries", 0)  # our own retries pause all requests to a server, and give up a silent one
         super().__init__(client_kwargs=ours | (client_kwargs or {}), **options)
 
     def encode_url(self, url: str) -> URL:
