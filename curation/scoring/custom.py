@@ -12,7 +12,7 @@ import site
 import sys
 import sysconfig
 import traceback
-from annotationlib import Format
+from annotationlib import Format, ForwardRef
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib.metadata import entry_points
@@ -263,9 +263,11 @@ def _problems(scorer: Scorer) -> Iterator[str]:
 
 
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
-    """cloudpickle evaluates a function's annotations, which may have names that only a type checker imports."""
+    """cloudpickle fails on annotations with names that are defined later, or only for a type checker."""
 
     def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, ForwardRef):  # of a dataclass's field
+            return ForwardRef, (value.__forward_arg__,)
         if isinstance(value, FunctionType):
             try:
                 inspect.get_annotations(value)

@@ -27,6 +27,24 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
 SMALL = {"clips": {"min": "1 s", "max": "4 s"}, "scores": {"text": "off"}, "shards": {"write": False}}
+WITH_SETTINGS = """
+from dataclasses import dataclass
+import clipmill
+
+@dataclass
+class Settings:
+    gain: float = 2.0
+    more: Later | None = None
+
+class Later:
+    pass
+
+SETTINGS = Settings()
+
+@clipmill.scorer
+def gain(duration_s):
+    return SETTINGS.gain
+"""
 
 
 @pytest.fixture(scope="module")
@@ -275,3 +293,9 @@ def test_a_scorer_may_be_annotated_with_names_that_only_a_type_checker_knows(cur
         return len(frames)
 
     assert all(column(curate(seen), "seen"))
+
+
+def test_a_scorer_may_use_a_dataclass_that_names_a_later_class(curate, tmp_path, monkeypatch):
+    (tmp_path / "with_settings.py").write_text(WITH_SETTINGS)
+    monkeypatch.chdir(tmp_path)
+    assert set(column(curate("with_settings:gain"), "gain")) == {2.0}
