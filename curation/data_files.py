@@ -45,6 +45,8 @@ def read_yaml(text: bytes | str, *, aliases: bool = True) -> Any:
         finally:
             loader.dispose()
     except (yaml.YAMLError, ValueError) as error:  # ValueError: also a date of month 13, or not UTF-8
+        if "maximum nesting depth" in str(error):  # LibYAML looks ahead, and can meet its own limit before ours
+            raise ValueError("nested too deep") from None
         raise ValueError(_pasting_mistake(str(text), error) or " ".join(str(error).split())) from None
 
 

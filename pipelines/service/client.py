@@ -18,6 +18,7 @@ from pipelines.spec.changes import Scoring
 DEFAULT_ADDRESS = "http://127.0.0.1:8080"
 _PATIENCE_S = 60.0  # with a service that has gone away while a log is followed: it may be started again
 _RETRY_S = 1.0
+_STREAM_TIMEOUT_S = (60.0, None, 60.0, 60.0)  # to connect, read, write and get a connection: a log may be silent
 _CHECK_S = 300.0  # the service opens the shards of a run before it answers
 _NO_ROUTE = "there is nothing at "
 
@@ -146,7 +147,7 @@ class Client:
 
     def _stream(self, path: str) -> Iterator[str]:
         try:
-            with self._http.stream("GET", path, timeout=httpx.Timeout(60.0, read=None)) as answer:
+            with self._http.stream("GET", path, timeout=_STREAM_TIMEOUT_S) as answer:
                 if answer.is_error:
                     answer.read()
                 self._check(answer)

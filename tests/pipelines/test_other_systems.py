@@ -17,7 +17,9 @@ for name in dir(os):
     if name.startswith(("sched_", "pidfd_", "memfd_", "eventfd", "posix_f")) or name.endswith("xattr"):
         delattr(os, name)
 for name in ("O_TMPFILE", "O_DIRECT", "O_PATH", "O_NOATIME", "pipe2", "fdatasync", "copy_file_range", "waitid"):
-    delattr(os, name)
+    if name != "copy_file_range" or hasattr(os, name):  # some builds for Linux lack it too
+        delattr(os, name)
+os.process_cpu_count = os.cpu_count  # as it is defined where there is no affinity
 del os.sysconf_names["SC_AVPHYS_PAGES"]
 
 def hide(event, arguments):
