@@ -7,6 +7,7 @@ once.
 
 import heapq
 import io
+import math
 import struct
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -24,6 +25,8 @@ from curation.clips.mp4 import boxes
 from curation.clips.sound import Sound
 from curation.video.bitstream import nal_units
 from curation.video.color import Color
+
+_AUDIO_HZ = 48000
 
 
 @dataclass
@@ -70,7 +73,7 @@ def encoded_track(
 def write_mp4(video: VideoTrack, sound: Sound | None) -> bytes:
     """A complete mp4. Deterministic: no times, no versions, no names."""
     buffer = io.BytesIO()
-    with _new_mp4(buffer, video.time_base) as out:
+    with _new_mp4(buffer, video.time_base, has_audio=sound is not None) as out:
         stream = _video_stream(out, video)
         tracks: list[Iterator[tuple[float, av.Packet]]] = [_timed(video, stream)]
         if sound is not None:
@@ -84,7 +87,7 @@ def write_mp4(video: VideoTrack, sound: Sound | None) -> bytes:
 def _filtered(data: bytes, time_base: Fraction, description: str, size: tuple[int, int] | None = None) -> bytes:
     """A clip with its video packets passed through a bitstream filter. `size`: of its frames, if that changes it."""
     buffer = io.BytesIO()
-    with av.open(io.BytesIO(data), "r") as clip, _new_mp4(buffer, time_base) as out:
+    with av.open(io.BytesIO(data), "r") as clip, _new_mp4(buffer, time_base, has_audio=bool(clip.streams.audio)) as out:
         streams = [out.add_stream_from_template(each, opaque=True) for each in clip.streams]
         video = clip.streams.video[0]
         changing = BitStreamFilterContext(description, video, streams[video.index])
@@ -99,9 +102,11 @@ def _filtered(data: bytes, time_base: Fraction, description: str, size: tuple[in
     return index_first(buffer.getvalue())
 
 
-def _new_mp4(buffer: io.BytesIO, time_base: Fraction) -> OutputContainer:
+def _new_mp4(buffer: io.BytesIO, time_base: Fraction, *, has_audio: bool) -> OutputContainer:
     scale = time_base.denominator
-    options = {"fflags": "+bitexact", "movie_timescale": str(max(1000, scale)), "video_track_timescale": str(scale)}
+    # Decoders end the audio where its edit list says, which is rounded down to the movie's unit of time.
+    movie_scale = scale * math.ceil(_AUDIO_HZ / scale) if has_audio else max(1000, scale)
+    options = {"fflags": "+bitexact", "movie_timescale": str(movie_scale), "video_track_timescale": str(scale)}
     return av.open(buffer, "w", format="mp4", options=options)
 
 
