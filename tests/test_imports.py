@@ -22,8 +22,8 @@ FRONT_ENDS = "api dashboard service commands"
 FOLDERS = {
     "curation": (
         "version machine environment own_packages ray_usage gpu plural url_secrets advice addresses "
-        "errors images data_files stored_records weights fetch storage lists video cuts clips scoring scorers dataset "
-        "rules source stored_clip cluster runs"
+        "errors images bounded_json data_files stored_records weights fetch storage lists video cuts clips "
+        "scoring scorers dataset rules source stored_clip cluster runs"
     ),
     # The other actors come after these.
     "workers": "cpu_clock watchdog wire child node_check ledger tasks rendering "

@@ -1,5 +1,7 @@
 """What the inputs say about each source, kept in the survey's DuckDB, since it may be more than memory holds."""
 
+from __future__ import annotations
+
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping

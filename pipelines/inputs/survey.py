@@ -4,6 +4,8 @@ Both may be more than memory holds: DuckDB compares them, and goes to the tempor
 are bytes there, since names of files need not be Unicode.
 """
 
+from __future__ import annotations
+
 import json
 import secrets
 from collections.abc import Collection, Iterable, Iterator

@@ -3,6 +3,8 @@
 Only the footers, five narrow columns of the clips and the listing of the media are read, so every job ends with it.
 """
 
+from __future__ import annotations
+
 from dataclasses import dataclass, field
 
 import duckdb

@@ -15,6 +15,8 @@ In a large dataset, the clips of an addition rank after all earlier ones. So a m
 the older files stay as they are. `nearest_by` records the addition. The rule `copies` keeps the best copy either way.
 """
 
+from __future__ import annotations
+
 import zlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

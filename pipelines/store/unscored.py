@@ -3,6 +3,8 @@
 Both are read from the dataset a file at a time: once for what there is to do, and again to do it.
 """
 
+from __future__ import annotations
+
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

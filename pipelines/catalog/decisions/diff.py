@@ -1,5 +1,7 @@
 """What changed between two decisions of a dataset, and why: which clips moved, and by which reasons."""
 
+from __future__ import annotations
+
 import os
 from collections import Counter
 from collections.abc import Sequence

@@ -1,5 +1,7 @@
 """DuckDB for one snapshot: the relation `sources`, and what queries gather from the parts."""
 
+from __future__ import annotations
+
 import os
 import tempfile
 import threading

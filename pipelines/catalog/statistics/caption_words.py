@@ -4,6 +4,8 @@ Of millions of captions the first `READ` are read: clips are ordered by the hash
 a random choice of sources. How many clips have a caption is counted over all.
 """
 
+from __future__ import annotations
+
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any

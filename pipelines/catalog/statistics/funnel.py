@@ -9,6 +9,8 @@ A filter's drops are counted three ways: `alone`, as if it were the only one; `f
 filters before it; `only`, the clips that nothing else would have dropped.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterator, Sequence
 from typing import Any
 

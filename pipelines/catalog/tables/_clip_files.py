@@ -1,5 +1,7 @@
 """Stage the files of `clips/` that change. One task streams each of them, a few thousand rows at a time."""
 
+from __future__ import annotations
+
 import threading
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -4,6 +4,8 @@ The driver asks a change what to do with each file. The answer is a function of 
 while it streams that file.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

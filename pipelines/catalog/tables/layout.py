@@ -4,6 +4,8 @@ The format promises that a table of a few files is sorted as a whole, so there n
 their key. In a larger table that would rewrite most files, so new rows go into new files, which absorb small ones.
 """
 
+from __future__ import annotations
+
 from collections.abc import Sequence
 from itertools import pairwise
 from math import ceil

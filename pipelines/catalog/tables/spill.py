@@ -1,5 +1,7 @@
 """DuckDB for a few columns of every source or clip. What does not fit into its memory goes to the temporary folder."""
 
+from __future__ import annotations
+
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

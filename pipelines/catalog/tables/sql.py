@@ -1,5 +1,7 @@
 """The tables in DuckDB: a connection, and the relations `clips` and `sources`."""
 
+from __future__ import annotations
+
 import glob
 import os
 import tempfile

@@ -4,6 +4,8 @@ A pruned clip has `media_file` = "pruned". Its `media_size` stays, because `bits
 Each round is one compaction, which is all or nothing; the old tars go when no row points to them.
 """
 
+from __future__ import annotations
+
 import shutil
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

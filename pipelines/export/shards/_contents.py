@@ -1,5 +1,7 @@
 """What a dataset card says of the exported clips: totals, licenses and models. Those of parts of the clips add up."""
 
+from __future__ import annotations
+
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple

@@ -1,5 +1,7 @@
 """The kept clips of a dataset, one part at a time. Tasks read them."""
 
+from __future__ import annotations
+
 import tempfile
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

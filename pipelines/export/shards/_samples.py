@@ -1,5 +1,7 @@
 """The samples of an export: each kept clip's row, and the `.json` and `.txt` members made of it."""
 
+from __future__ import annotations
+
 import json
 import math
 from collections.abc import Iterator
