@@ -27,6 +27,7 @@ _TICK_S = 0.1
 _LONGEST_TICK_S = 2.0  # after a longer one the whole job was suspended, which is not the worker's time
 _DUMP_S = 0.5  # that a worker has to write its stacks
 _IDLE = "idle"
+_MEMORY = "/dev/shm"
 
 
 class Limits(NamedTuple):
@@ -57,15 +58,18 @@ def start(limits: Limits, name: str) -> None:
     environment = os.environ | {"PYTHONPATH": str(Path(psutil.__file__).parents[1])}
     subprocess.Popen(command, stdin=theirs, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment)
     os.close(theirs)
-    if hasattr(os, "memfd_create"):  # a file in memory: it needs no disk, and ends with the process
-        faulthandler.register(signal.SIGUSR2, os.memfd_create(f"clipmill-{name}"), all_threads=True)
+    # A file in memory needs no disk, and ends with the process. Not every Python for Linux has `os.memfd_create`.
+    with suppress(OSError):
+        stacks, path = tempfile.mkstemp(prefix=f"clipmill-{name}", dir=_MEMORY)
+        os.unlink(path)
+        faulthandler.register(signal.SIGUSR2, stacks, all_threads=True)
 
 
 def stack(name: str) -> str:
     """Return the Python stacks of the worker with this name, even if it hangs in native code. Ask on its machine."""
     for link in glob.iglob("/proc/[0-9]*/fd/*"):
         with suppress(OSError):
-            if os.readlink(link).startswith(f"/memfd:clipmill-{name}"):
+            if os.readlink(link).startswith(f"{_MEMORY}/clipmill-{name}"):
                 with open(link, errors="replace") as file:
                     file.seek(0, os.SEEK_END)
                     os.kill(int(link.split("/")[2]), signal.SIGUSR2)
