@@ -216,8 +216,7 @@ def _silent_tracks(path: str, probe_bytes: int, indices: Sequence[int], duration
 
 def _frames(path: str, probe_bytes: int, indices: Sequence[int]) -> Iterator[tuple[int, AudioFrame]]:
     """The frames of these streams, each with its stream's index. Damaged packets are left out."""
-    # PyAV raises an IndexError at the end of a file that gains streams.
-    with open_video(path, probe_bytes=probe_bytes)[0] as container, suppress(av.error.FFmpegError, IndexError):
+    with open_video(path, probe_bytes=probe_bytes)[0] as container, suppress(av.error.FFmpegError):
         streams = {each.index: each for each in container.streams.audio if each.index in indices}
         for packet in container.demux(*streams.values()):
             with suppress(av.error.FFmpegError):
@@ -238,7 +237,7 @@ def _amplitude(frame: AudioFrame) -> float:
 
 def _first_byte(path: str, probe_bytes: int, index: int) -> int:
     """Where a stream begins in the file; `probe_bytes` if that is not known."""
-    with open_video(path, probe_bytes=probe_bytes)[0] as container, suppress(av.error.FFmpegError, IndexError):
+    with open_video(path, probe_bytes=probe_bytes)[0] as container, suppress(av.error.FFmpegError):
         return next((packet.pos for packet in container.demux(index) if packet.pos), probe_bytes)
     return probe_bytes
 

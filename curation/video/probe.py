@@ -10,7 +10,6 @@ from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
 from pathlib import Path
-from typing import Any
 
 import av
 import numpy as np
@@ -34,6 +33,7 @@ from curation.video.crop import usable_crop, with_left_margin
 from curation.video.info import Note, VideoInfo, _in_format
 from curation.video.not_flat import layout_of_tags, projection_of_tags, refuse_dolby_vision
 from curation.video.opening import open_video
+from curation.video.orientation import is_mirrored, quarter_turns
 from curation.video.rational import as_fraction
 from curation.video.timeline import FrameTimes, continued, find_rate, is_gap, usual_step
 
@@ -52,9 +52,6 @@ def packets_of(
 
     Empty ones in between are left out: with them Theora shows a frame for longer, and a decoder takes them for the end.
 
-    A transport stream may gain streams halfway, by design or by damage. PyAV (18.1, its issue 692) does not expect it
-    and at the very end, after the empty packets, raises an IndexError; which means nothing for the streams asked for.
-
     Where the clock restarts, the later times are shifted to follow the earlier ones.
     `times`: `VideoInfo.corrected_times`, which fit only a file that is read from its start.
 
@@ -67,10 +64,9 @@ def packets_of(
 def _continued_packets(
     container: av.container.InputContainer, streams: Sequence[Stream], restarts: list[int]
 ) -> Iterator[av.Packet]:
-    with suppress(IndexError):
-        packets = (each for each in unpacked(container.demux(*streams), streams) if each.size or each.dts is None)
-        frames = with_paired_fields(packets, streams[0])
-        yield from continued(with_extradata(frames, streams[0].index), streams[0], restarts)
+    packets = (each for each in unpacked(container.demux(*streams), streams) if each.size or each.dts is None)
+    frames = with_paired_fields(packets, streams[0])
+    yield from continued(with_extradata(frames, streams[0].index), streams[0], restarts)
 
 
 def probe(path: str | Path, *, audio_track: int | str = "auto", stored: bool = False) -> VideoInfo:
@@ -152,7 +148,7 @@ def _indexed(path: str | Path, times: np.ndarray | None, audio_track: int | str 
         pixel_format = context.format
         pixels, size = pixel_format.name if pixel_format else "", (context.width, context.height)
         first = first_frame(context, entries)  # PyAV exposes the display matrix on frames only
-        rotation, flipped = (0, False) if first is None else (round(-first.rotation / 90) * 90 % 360, _mirrored(first))
+        rotation, flipped = (0, False) if first is None else (-90 * quarter_turns(first) % 360, is_mirrored(first))
         audio, tags = first_audio_stream(container), {**container.metadata, **stream.metadata}
         info = VideoInfo(
             path=str(path),
@@ -361,11 +357,3 @@ def open_with_audio(info: VideoInfo) -> tuple[av.container.InputContainer, Video
     if audio.stream is None:
         return container, video, first_audio_stream(container)
     return container, video, next((each for each in container.streams.audio if each.index == audio.stream), None)
-
-
-def _mirrored(frame: VideoFrame) -> bool:
-    matrix: Any = frame.side_data.get("DISPLAYMATRIX")
-    if matrix is None:
-        return False
-    a, b, _, c, d = (float(each) for each in np.frombuffer(bytes(matrix), dtype=np.int32)[:5])
-    return a * d < b * c

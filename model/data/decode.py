@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import IO, Any, NamedTuple
+from typing import IO, NamedTuple
 
 import av
 import numpy as np
@@ -23,6 +23,7 @@ from curation.clips.mask import Mask, draw_mask
 from curation.images import ExtremeImage, open_image
 from curation.plural import plural
 from curation.video.color import shown_frames, to_rgb
+from curation.video.orientation import is_mirrored, quarter_turns
 
 _HEIC_BRANDS = (b"heic", b"heix", b"hevc", b"mif1", b"msf1")
 _NEAR_FRAMES = 4
@@ -457,7 +458,7 @@ def fit(
 
 
 def _window(frame: av.VideoFrame, size: tuple[int, int], place: tuple[float, float], pixel_aspect: float) -> _Window:
-    height, width = reversed(size) if _quarters(frame) % 2 else size
+    height, width = reversed(size) if quarter_turns(frame) % 2 else size
     shown = frame.width * pixel_aspect
     scale = max(height / frame.height, width / shown)
     h, w = max(height, round(frame.height * scale)), max(width, round(shown * scale))
@@ -468,13 +469,4 @@ def _window(frame: av.VideoFrame, size: tuple[int, int], place: tuple[float, flo
 
 def turned(picture: np.ndarray, frame: av.VideoFrame) -> np.ndarray:
     """A stored picture (H, W, 3) turned, and mirrored, as the display matrix of its frame says."""
-    matrix: Any = frame.side_data.get("DISPLAYMATRIX")
-    if matrix is not None:
-        a, b, _, c, d = (float(each) for each in np.frombuffer(bytes(matrix), dtype=np.int32)[:5])
-        picture = picture[::-1] if a * d < b * c else picture
-    return np.rot90(picture, _quarters(frame))
-
-
-def _quarters(frame: av.VideoFrame) -> int:
-    """Quarter turns, counter-clockwise."""
-    return round(frame.rotation / 90) % 4
+    return np.rot90(picture[::-1] if is_mirrored(frame) else picture, quarter_turns(frame))

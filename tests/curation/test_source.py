@@ -108,8 +108,6 @@ def test_a_transport_stream_that_gains_streams_halfway(tmp_path: Path) -> None:
             file.write((tmp_path / "part.ts").read_bytes())
     with av.open(str(film)) as container:
         assert len(container.streams) == 1
-        with pytest.raises(IndexError):  # what `packets_of` is for: without this it can go
-            list(container.demux(video=0))
     segments, row = run(film, SourceSettings(min_s=1.0, max_s=20.0, motion=False))  # not split: noise is slow to encode
     assert (row["status"], row["duration_s"]) == ("ok", pytest.approx(325 / 25, abs=0.2)), row["message"]
     assert sum(len(segment.clips) for segment in segments) == row["clips"] > 0

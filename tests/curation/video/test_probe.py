@@ -81,6 +81,18 @@ def test_rotation_and_pixel_aspect_give_the_shown_size(tmp_path: Path, rotation:
     assert info.display_size == ((427, 180) if rotation in (0, 180) else (180, 427))
 
 
+def test_a_display_matrix_of_zeros_turns_nothing(tmp_path: Path) -> None:
+    path = made(tmp_path).path
+    data = bytearray(path.read_bytes())
+    matrix = data.index(b"tkhd") + 44
+    data[matrix : matrix + 36] = bytes(36)
+    path.write_bytes(data)
+    with av.open(path) as video:
+        assert "DISPLAYMATRIX" in next(video.decode(video=0)).side_data
+    info = probe(path)
+    assert (info.rotation, info.flipped) == (0, False)
+
+
 def test_start_bit_depth_and_audio(tmp_path: Path) -> None:
     info = probe(made(tmp_path, audio_s=3.0, start_s=1.0, codec="libx265", ten_bit=True).path)
     assert info.codec == "hevc"

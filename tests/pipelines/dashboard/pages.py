@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import duckdb
 import uvicorn
@@ -39,7 +40,7 @@ def serving(*roots: Path, probe: str = "download.csv?rules=%7B%7D") -> Iterator[
         assert server.stdout is not None
         address = server.stdout.readline().split()[0].rstrip("/")
         if probe:
-            fetch(f"{address}/d/{roots[0].name}/{probe}")  # at once: it prints its address only when it listens
+            fetch(f"{address}/d/{quote(roots[0].name)}/{probe}")  # at once: it prints its address only when it listens
         yield address
     finally:
         assert server.stdout is not None
