@@ -4,6 +4,8 @@ A record names its format with a number, which is 1 where it names none. Unknown
 record is written again. A change that an older reader must not ignore therefore raises the number.
 """
 
+from __future__ import annotations
+
 import json
 from functools import cache
 from typing import TYPE_CHECKING, Any, cast

@@ -29,6 +29,14 @@ def test_the_import_loads_no_library_and_every_name_is_documented(tmp_path):
     assert not hasattr(clipmill, "curated")
 
 
+def test_no_module_evaluates_names_that_only_a_type_checker_imports():
+    """cloudpickle, Ray and `inspect.signature` would fail on such an annotation."""
+    sources = {name: path.read_text() for name, path in modules().items() if name != "clipmill"}  # it only lists names
+    naming = {name: text for name, text in sources.items() if "if TYPE_CHECKING:" in text}
+    assert naming
+    assert not [name for name, text in naming.items() if "from __future__ import annotations" not in text]
+
+
 def test_no_module_evaluates_duckdbs_types_in_annotations():
     """DuckDB would print a list of "leaked" objects at the exit of a user's program."""
     sources = {name: path.read_text() for name, path in modules().items()}

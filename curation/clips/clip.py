@@ -1,5 +1,7 @@
 """What a clip is: the span of film asked for, and what came of it."""
 
+from __future__ import annotations
+
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Literal
 

@@ -14,6 +14,8 @@ All arithmetic is in pts units, so that kept and lost seconds add up exactly. Wh
 frames' exact times, so the container does not matter.
 """
 
+from __future__ import annotations
+
 import functools
 import itertools
 import math

@@ -5,6 +5,8 @@ coarsest QP, and a finer one is taken where detail or grain would fall below a P
 tuning part of tests/benchmarks/lists/speed_videos.json.
 """
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np

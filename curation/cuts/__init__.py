@@ -1,5 +1,7 @@
 """Shot boundaries: the learned cascade (default), the paper's, TransNetV2 and PySceneDetect's, behind one interface."""
 
+from __future__ import annotations
+
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,5 +1,7 @@
 """A clip's gray frames with their times, and what several scorers derive from them."""
 
+from __future__ import annotations
+
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,5 +1,7 @@
 """A clip on its way from the cut through the scoring stages to the writer."""
 
+from __future__ import annotations
+
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any

@@ -1,6 +1,6 @@
 """What a scorer is. Built-in scorers (`curation/scorers/`) and users' own implement the same class."""
 
-from __future__ import annotations  # so that `inspect.signature` works on these public classes
+from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

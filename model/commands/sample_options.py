@@ -3,6 +3,8 @@
 `TaskCommand` shows them under headings, with the examples of its docstring left as they are written.
 """
 
+from __future__ import annotations
+
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager

@@ -5,6 +5,8 @@
 The driver asks Ray for a placement group, because running jobs make room for those. Only the worker loads PyTorch.
 """
 
+from __future__ import annotations
+
 import sys
 import time
 import traceback

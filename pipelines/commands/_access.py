@@ -1,5 +1,7 @@
 """What `clipmill dashboard` and `clipmill serve` share: the public URL, and the tokens that it needs."""
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING
 
 import click

@@ -1,5 +1,7 @@
 """`clipmill curate`: run a job in place, or carry one on."""
 
+from __future__ import annotations
+
 import json
 import shlex
 import signal

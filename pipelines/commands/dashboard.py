@@ -1,5 +1,7 @@
 """`clipmill dashboard`: choose thresholds on a web page, or watch a training run."""
 
+from __future__ import annotations
+
 import socket
 import sys
 from functools import partial

@@ -1,5 +1,7 @@
 """A bar on standard error while films are worked on one by one; nothing where nobody watches."""
 
+from __future__ import annotations
+
 import sys
 from collections.abc import Callable
 from types import TracebackType

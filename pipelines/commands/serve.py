@@ -1,5 +1,7 @@
 """`clipmill serve` and `clipmill token`: the service, and who may use it."""
 
+from __future__ import annotations
+
 import socket
 import ssl
 from pathlib import Path

@@ -1,5 +1,7 @@
 """`clipmill export --for TRAINER`: its options, and what it prints."""
 
+from __future__ import annotations
+
 import re
 import sys
 from collections.abc import Callable

@@ -1,5 +1,7 @@
 """What the steps after a job's last video work on. `pipelines.api.whole_job` lists the steps in their order."""
 
+from __future__ import annotations
+
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass

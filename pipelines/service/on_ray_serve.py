@@ -6,6 +6,8 @@ It is what `clipmill serve` is on a cluster's own node: one replica, which Ray s
 listens on every interface, so tokens are always needed. Needs the extra `serve`.
 """
 
+from __future__ import annotations
+
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated

@@ -1,5 +1,7 @@
 """A whole job spec, and the checks that span its sections."""
 
+from __future__ import annotations
+
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

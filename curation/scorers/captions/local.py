@@ -1,5 +1,7 @@
 """Captions by a vision-language model in this process, with the prompts and provenance of the chat captioner."""
 
+from __future__ import annotations
+
 import math
 import re
 from collections.abc import Mapping, Sequence

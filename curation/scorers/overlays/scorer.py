@@ -1,5 +1,7 @@
 """The image inside the bars, the rectangle and the frames without overlays, and what kind of clip it is."""
 
+from __future__ import annotations
+
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any

@@ -8,6 +8,8 @@ Where clipmill is installed, the spec goes with the command, so that no node has
 share a machine, one that starts deletes what Ray has unpacked for the other.
 """
 
+from __future__ import annotations
+
 import importlib
 import logging
 import os

@@ -1,5 +1,7 @@
 """Choose where a job's stages run, size their pools, and run them."""
 
+from __future__ import annotations
+
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
