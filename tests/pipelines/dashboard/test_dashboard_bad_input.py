@@ -8,13 +8,14 @@ from pathlib import Path
 from urllib.parse import quote, unquote, urlsplit
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Browser, Page, expect
 
 from pipelines.dashboard.common.navigation import STEPS
 from tests.pipelines.dashboard.pages import (
     WAIT_MS,
     fetch,
     serving,
+    watched,
 )
 from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset
@@ -124,10 +125,10 @@ def test_the_command_refuses_what_is_not_there(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_every_page_of_a_dataset_with_an_odd_name_opens_and_links_to_it(page: Page, tmp_path: Path) -> None:
+def test_every_page_of_a_dataset_with_an_odd_name_opens_and_links_to_it(browser: Browser, tmp_path: Path) -> None:
     name = 'take #2? [a] 5%20 & it\'s "x"'
     decide(str(make_dataset(tmp_path / name, clips=4)), {"height": {"min": 1}}, "default")
-    with serving(tmp_path / name) as address:
+    with serving(tmp_path / name) as address, browser.new_page() as own, watched(own, address) as page:
         failed = []
         page.on("response", lambda answer: answer.status >= 400 and failed.append(answer.url))
         page.goto(address)

@@ -68,6 +68,7 @@ def test_a_browser_leads_from_videos_to_a_model(
     tokens = TokenStore(tmp_path / "tokens.json")
     monkeypatch.setenv("CLIPMILL_TOKENS", str(tokens.path))
     ann, bob = tokens.make("ann", "submit"), tokens.make("bob", "submit")
+    monkeypatch.setenv("CLIPMILL_TOKEN", ann)
     with Rig(tmp_path, world) as rig:
         page = browser.new_context(viewport={"width": 1440, "height": 900}).new_page()
         page.set_default_timeout(PATIENCE_MS)

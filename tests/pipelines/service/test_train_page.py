@@ -28,19 +28,18 @@ PATIENCE_MS = 150_000  # for the trainer to load PyTorch twice
 
 
 @pytest.fixture
-def served(tmp_path: Path, nobody: str) -> Iterator[Proxied]:
+def served(request: pytest.FixtureRequest, tmp_path: Path, nobody: str) -> Iterator[Proxied]:
     storage = Storage(exported_job(Service(tmp_path, FakeRay())))
-    write_record(storage, read_record(storage, "corpus").but(owner="submit"))
+    write_record(storage, read_record(storage, "corpus").but(owner=getattr(request, "param", "submit")))
     tiny_random_model("image_to_video", frames=3).save(tmp_path / "films/svd")
     arguments = ["serve", tmp_path / "data", "--input", tmp_path / "films", "--address", f"http://{nobody}"]
     with behind_nginx(tmp_path, arguments) as found:
         yield found
 
 
+@pytest.mark.parametrize("served", ["somebody else"], indirect=True)
 def test_stale_shards_of_another_owner_start_no_run(served: Proxied, browser: Browser, tmp_path: Path) -> None:
-    storage = Storage(tmp_path / "data/corpus")
-    write_record(storage, read_record(storage, "corpus").but(owner="somebody else"))
-    clipmill.open(storage.root, "default")[:1].drop()
+    clipmill.open(tmp_path / "data/corpus", "default")[:1].drop()
     with served.logged_in(browser, "/jobs/corpus/train") as page:
         expect(page.locator("#preparing")).to_contain_text("The decision has changed since. Only the dataset's owner")
         expect(page.get_by_role("button", name="Start")).to_be_disabled()
