@@ -9,6 +9,7 @@ from typing import Any
 
 import pyarrow as pa
 from nicegui import ui
+from nicegui.elements.mixins.value_element import ValueElement
 
 from curation.dataset import schema
 from curation.lists.numbers import EXACT_FLOATS, is_large_integer
@@ -30,11 +31,22 @@ from pipelines.report import figures
 from pipelines.report.cards import has_failures
 
 _STEPS = 1000  # positions of a handle along the axis
+_REPORT_EVERY_S = 0.05  # of a handle that moves
 _BOXES, _LONGEST = 16, 24  # more labels, or longer ones, are filtered by pattern instead of a checkbox each
 
 
 def _patterns(typed: str | None) -> tuple[str, ...] | None:
     return tuple(each.strip() for each in (typed or "").split(";") if each.strip()) or None
+
+
+class Handles(ValueElement[dict[str, float]], component="static/handles.js"):
+    """The two handles of a threshold. They stay where a person lets them go, however late the server answers."""
+
+    LOOPBACK = None
+
+    def __init__(self, moved: Callable[[Any], Awaitable[None] | None]) -> None:
+        super().__init__(value={"min": 0, "max": _STEPS}, on_value_change=moved, throttle=_REPORT_EVERY_S)
+        self.props(f":min=0 :max={_STEPS} dense")
 
 
 class ScoreCard:
@@ -54,13 +66,13 @@ class ScoreCard:
         self.summary: dict[str, Any] | None = None
         self.bound: Bound | None = None
         self.shares: tuple[float | None, float | None] = (None, None)
-        self.slider: ui.range | None = None
+        self.slider: Handles | None = None
         self.fields: dict[str, ui.number] = {}
         self.boxes: dict[str, ui.checkbox] = {}
         self.patterns: dict[str, ui.input] = {}
         self.edge: Any = None  # the bounds next to which the clips lie that are shown
         self._span: tuple[float, float] | None = None  # of the axis
-        self._is_dragged = False  # since the last typed number: the axis then does not shrink under the handle
+        self._is_dragged = False  # the rule is a handle's, so an answer moves neither the axis nor the handles
         self._quiet = False  # while the page, not the person, moves the controls
         self.whole = Isolated()
         with self.whole, ui.element("section").classes("panel card").props(f'aria-label="{score.name}"') as self.panel:
@@ -74,8 +86,8 @@ class ScoreCard:
             self.counts = html()
 
     def _numbers(self) -> None:
-        self.slider = ui.range(min=0, max=_STEPS, step=1, on_change=self._unless_quiet(self._dragged))
-        self.slider.props(f'aria-label="{self.score.name} threshold" dense').set_visibility(False)
+        self.slider = Handles(self._unless_quiet(self._dragged))
+        self.slider.props(f'aria-label="{self.score.name} threshold"').set_visibility(False)
         self.axis = html().classes("histogram")
         self.clips = html().classes("edge")
         with Isolated(), ui.element("div").classes("fields"):
@@ -130,7 +142,8 @@ class ScoreCard:
         handler would run later, when the quiet is over."""
         return lambda event: None if self._quiet else act(event)
 
-    async def _set(self, rule: Rule) -> None:
+    async def _set(self, rule: Rule, *, is_dragged: bool = False) -> None:
+        self._is_dragged = is_dragged
         if rule != self.rule:
             self.rule = rule
             await self.changed(rule)
@@ -150,7 +163,6 @@ class ScoreCard:
 
     async def _typed(self, key: str, event: Any) -> None:
         value: float | None = event.value
-        self._is_dragged = False
         if key in ("min", "max") and has_integers(self.score) and abs(value or 0) >= EXACT_FLOATS:
             ui.notify("a browser rounds so large a number; put it into a rules file, or a condition", type="warning")
             return
@@ -168,21 +180,20 @@ class ScoreCard:
         side = {"lowest": "min", "highest": "max"}[key]
         await self._set(replace(self.rule, **{f"drop_{key}": share, side: None}))  # type: ignore[arg-type]
 
-    async def _dragged(self, _: Any) -> None:
-        if self._span is None or self.slider is None:
+    async def _dragged(self, event: Any) -> None:
+        if self._span is None:
             return
-        (low, high), place = self._span, self.slider.value
+        (low, high), place = self._span, event.value
         rule = self.rule
         for handle, end, side in (("min", 0, "drop_lowest"), ("max", _STEPS, "drop_highest")):
-            if place[handle] == self._places()[handle]:
+            if place[handle] == event.previous_value[handle]:
                 continue
             value = None
             if place[handle] != end:
                 exact = low + (high - low) * place[handle] / _STEPS
                 value = float(f"{exact:.4g}")
             rule = replace(rule, **{handle: value, side: None})  # type: ignore[arg-type]
-        self._is_dragged = True
-        await self._set(rule)
+        await self._set(rule, is_dragged=True)
 
     def _places(self) -> dict[str, float]:
         """Where the handles stand for the bounds that hold."""
@@ -208,10 +219,9 @@ class ScoreCard:
     ) -> None:
         """Show what holds now. `summary` is None while a handle moves: the counts follow first, the bars after."""
         needs_drawing = summary is not None or bound != self.bound
-        self.bound, self.rule = (
-            bound,
-            rule or Rule(self.score.name, frames=self.rule.frames, on_error=self.rule.on_error),
-        )
+        rule = rule or Rule(self.score.name, frames=self.rule.frames, on_error=self.rule.on_error)
+        self._is_dragged &= rule == self.rule
+        self.bound, self.rule = bound, rule
         self.summary, self.shares = summary or self.summary, shares
         self._quiet = True
         try:
@@ -260,12 +270,12 @@ class ScoreCard:
             bounds = [at for key, at in (resolved or {}).items() if key in ("min", "max")]
             if not (self._is_dragged and self._span and all(self._span[0] <= at <= self._span[1] for at in bounds)):
                 self._span = figures.axis_span(self.summary["histogram"], resolved)
+                if self.slider is not None:
+                    self.slider.set_visibility(True)
+                    self.slider.value = self._places()
             drawn = figures.histogram(self.summary["histogram"], resolved, self._span)
             self.plot.content = figure("plot", drawn)
             self.axis.content = figure("axis", drawn, "" if self.score.words.about else self.score.unit)
-            if self.slider is not None:
-                self.slider.set_visibility(True)
-                self.slider.value = self._places()
 
     def _fill(self) -> None:
         """The four numbers: bounds as they hold, and the shares that they drop, in percent. What was given stands as it

@@ -3,6 +3,7 @@
 import json
 import urllib.request
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import duckdb
@@ -10,7 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import yaml
-from playwright.sync_api import Browser, BrowserContext, Page, expect
+from playwright.sync_api import Browser, BrowserContext, Locator, Page, expect
 
 import clipmill
 from curation.dataset.made_from import made_from
@@ -32,12 +33,19 @@ from tests.pipelines.dashboard.pages import (
 from tests.pipelines.decisions import decide
 
 
+def lower_handle(page: Page) -> Locator:
+    """Of the motion score, once it has its place on the page."""
+    card = page.get_by_label("motion.coarse", exact=True)
+    expect(card.locator(".edge .clip").first).to_be_visible()  # these load last, and can move the handle down
+    return card.locator(".q-slider__thumb").first
+
+
 @pytest.mark.quick
 def test_dragging_a_threshold_changes_the_counts_to_what_duckdb_says(page: Page, server: str, root: Path) -> None:
     opened(page, server)
     low = yaml.safe_load((root / "decisions/default.yaml").read_text())["rules"]["motion.coarse"]["resolved"]["min"]
     assert kept_clips(page) == kept_by_duckdb(root, low)
-    handle = page.get_by_label("motion.coarse", exact=True).locator(".q-slider__thumb").first
+    handle = lower_handle(page)
     box = handle.bounding_box()
     assert box is not None
     x, y = box["x"] + box["width"] / 2, box["y"] + box["height"] / 2
@@ -54,11 +62,45 @@ def test_dragging_a_threshold_changes_the_counts_to_what_duckdb_says(page: Page,
     for _ in range(WAIT_MS // 200):  # the last of many small moves is answered last
         page.wait_for_timeout(200)
         before, dragged = dragged, low_in_link(page)
-        if before == dragged and kept_clips(page) == kept_by_duckdb(root, dragged):
+        kept, field = kept_clips(page), page.get_by_label("motion.coarse at least").input_value()
+        if before == dragged and (kept, field) == (kept_by_duckdb(root, dragged), f"{dragged:g}"):
             break
     assert dragged > low
-    assert kept_clips(page) == kept_by_duckdb(root, dragged) < kept_by_duckdb(root, low)
-    assert page.get_by_label("motion.coarse at least").input_value() == f"{dragged:g}"
+    assert kept == kept_by_duckdb(root, dragged) < kept_by_duckdb(root, low)
+    assert field == f"{dragged:g}"
+
+
+def test_a_handle_stays_where_it_was_let_go_while_earlier_moves_are_answered(window, server) -> None:
+    """A busy server answers the first moves of a drag when the handle is far beyond them."""
+    late, is_late = [], False
+
+    def delay_messages(socket) -> None:
+        to_server = socket.connect_to_server()
+        socket.on_message(lambda sent: late.append(partial(to_server.send, sent)) if is_late else to_server.send(sent))
+
+    with window.new_page() as page, watched(page, server):
+        page.route_web_socket("**", delay_messages)
+        opened(page, server)
+        handle = lower_handle(page)
+        handle.hover()
+        start, style = handle.bounding_box(), handle.get_attribute("style")
+        is_late = True
+        page.mouse.down()
+        for moved_px in (40, 80):
+            page.mouse.move(start["x"] + start["width"] / 2 + moved_px, start["y"] + start["height"] / 2, steps=2)
+            page.wait_for_timeout(100)
+        page.mouse.up()
+        is_late = False
+        for send in late:
+            send()
+            page.wait_for_timeout(300)
+            assert handle.bounding_box()["x"] == pytest.approx(start["x"] + 80, abs=3)
+        page.wait_for_function("() => decodeURIComponent(location.search).includes('\"min\":')", timeout=WAIT_MS)
+        assert handle.bounding_box()["x"] == pytest.approx(start["x"] + 80, abs=3)
+
+        page.get_by_label("Decision").click()
+        page.get_by_role("option", name="default").click()
+        expect(handle).to_have_attribute("style", style)
 
 
 @pytest.fixture(scope="module")
@@ -237,8 +279,7 @@ def phone(one_browser: Browser) -> Iterator[Page]:
 def test_a_finger_drags_a_threshold_and_sees_the_clips_beside_it(phone: Page, server: str, root: Path) -> None:
     opened(phone, server)
     card = phone.get_by_label("motion.coarse", exact=True).locator("xpath=ancestor-or-self::section")
-    expect(card.locator(".edge .clip").first).to_be_visible()  # these load last, and move the handle down
-    handle = card.locator(".q-slider__thumb").first
+    handle = lower_handle(phone)
     handle.scroll_into_view_if_needed()
     box = handle.bounding_box()
     assert box is not None

@@ -1,4 +1,4 @@
-// See _isolated.py. Vue renders `Content` again only when something that it has read changes, as its one prop stays.
+// See Isolated in score_card.py. Vue renders `Content` again only when something that it has read changes, as its one prop stays.
 const { h } = globalThis.Vue;
 
 const Content = {
