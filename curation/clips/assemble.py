@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any
 
 import av
 import numpy as np
@@ -31,6 +30,7 @@ from curation.video.bitstream import nal_units
 from curation.video.bitstream.packed import relabelled
 from curation.video.color import BT709
 from curation.video.info import VideoInfo
+from curation.video.orientation import display_matrix
 from curation.video.rational import as_fraction
 
 logger = logging.getLogger(__name__)
@@ -131,7 +131,7 @@ class Job:
             self._encoder = PieceEncoder(
                 self.info, self.codec, splice=splice, x264_options=options, quantizers=quantizers, sps_id=sps_id
             )
-            self._display_matrix = self._display_matrix or _display_matrix(frame)
+            self._display_matrix = self._display_matrix or display_matrix(frame)
         if self.given is None or self.given[number]:
             frame.pts = int(self.info.pts[number])
             self._pieces[start] += self._encoder.encode(frame)
@@ -322,12 +322,6 @@ def _ends_segment(info: VideoInfo, number: int) -> bool:
 
 def _packet(data: bytes) -> av.Packet:
     return av.Packet(data)
-
-
-def _display_matrix(frame: VideoFrame) -> tuple[int, ...] | None:
-    """The 3x3 matrix that a player shows the frame with, if the film has one."""
-    data: Any = frame.side_data.get("DISPLAYMATRIX")
-    return None if data is None else tuple(int(each) for each in np.frombuffer(bytes(data), dtype=np.int32))
 
 
 # ----------------------------------------------------------------------------------------------------------------------
