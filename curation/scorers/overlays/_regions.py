@@ -272,7 +272,7 @@ def _is_in_corner(box: Rect, picture: Rect) -> bool:
 
 
 def _log_odds(probability: float) -> float:
-    bounded = min(max(float(probability), 0.2), 0.9997)
+    bounded = min(max(probability, 0.2), 0.9997)
     return float(np.log(bounded / (1 - bounded)))
 
 
