@@ -3,6 +3,7 @@
 Python's parser follows tens of thousands of levels. Whatever walks its result then would overflow the stack.
 """
 
+import gc
 import json
 from typing import Any
 
@@ -13,11 +14,11 @@ def loads(text: bytes | str, **options: Any) -> Any:
     """`json.loads`, which also raises RecursionError for more than `MAX_DEPTH` levels."""
     data = json.loads(text, **options)
     level = [data]
-    for _ in range(MAX_DEPTH + 1):
-        containers = [each for each in level if isinstance(each, dict | list)]
-        if not containers:
+    for _ in range(MAX_DEPTH):
+        # What the lists and dicts of this level hold. A loop in Python would take as long as the parser, or longer.
+        level = gc.get_referents(*level)
+        if not level:
             return data
-        level = []
-        for each in containers:
-            level += each.values() if isinstance(each, dict) else each
-    raise RecursionError("nested too deep")
+    if any(isinstance(each, dict | list) for each in level):
+        raise RecursionError("nested too deep")
+    return data
