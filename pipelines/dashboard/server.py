@@ -8,6 +8,8 @@ from functools import partial
 from urllib.parse import quote
 
 from fastapi import FastAPI, Request
+from fastapi.exceptions import RequestValidationError
+from fastapi.responses import JSONResponse
 from nicegui import app as pages
 from nicegui import ui
 
@@ -25,6 +27,7 @@ from pipelines.dashboard.browse.takedown import takedown_routes
 from pipelines.dashboard.common.body_limit import BodyLimit
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.files import routes
+from pipelines.dashboard.common.invalid_request import validation_message
 from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.notices import JobNotice, outdated_notice, read_job
 from pipelines.dashboard.common.page import advise, background, fault, frame, head, html, notice, problem, query
@@ -131,6 +134,7 @@ def serve(
 
     app = FastAPI(title="Clipmill", docs_url=None, redoc_url=None, openapi_url=None)
     app.add_middleware(BodyLimit)
+    app.exception_handler(RequestValidationError)(_invalid)
     if guard is not None:
         guard(app)
     if public is not None or host in ("127.0.0.1", "localhost", "::1"):
@@ -142,6 +146,10 @@ def serve(
     threading.Thread(target=_open_all, args=(registry,), daemon=True).start()
     with suppress(KeyboardInterrupt):  # uvicorn raises it again once it has shut down
         Server(uvicorn.Config(app, host=host, port=port, log_level="warning")).run()
+
+
+def _invalid(request: Request, error: RequestValidationError) -> JSONResponse:
+    return JSONResponse({"detail": validation_message(error)}, 422)
 
 
 def _broken(error: Exception, base: str) -> None:

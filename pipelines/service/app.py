@@ -19,6 +19,7 @@ from starlette.types import Receive, Scope, Send
 from curation.url_secrets import public
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.transaction import finish_interrupted_removal
+from pipelines.dashboard.common.invalid_request import validation_message
 from pipelines.dashboard.common.proxy import PublicUrl, answer_only_at
 from pipelines.service.auth.gate import Failures, Gate, refusal
 from pipelines.service.auth.ownership import Ownership
@@ -160,9 +161,8 @@ def _answer_in_one_sentence(app: FastAPI) -> None:
 
     @app.exception_handler(RequestValidationError)
     def invalid(request: Request, error: RequestValidationError) -> Response:
-        faults = [f"{'.'.join(str(part) for part in each['loc'])}: {each['msg']}" for each in error.errors()]
         by_field = {str(each["loc"][1]): each["msg"] for each in error.errors() if len(each["loc"]) > 1}
-        return refusal(422, "; ".join(faults), None, by_field)
+        return refusal(422, validation_message(error), None, by_field)
 
     @app.exception_handler(HTTPException)
     def http(request: Request, error: HTTPException) -> Response:

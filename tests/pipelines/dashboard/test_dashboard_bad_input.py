@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 from urllib.parse import quote, unquote, urlsplit
 
+import httpx
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
@@ -52,6 +53,7 @@ def test_what_cannot_be_shown_is_said_in_a_sentence(page: Page, server: str, pat
         ('/d/films?rules={"camera":{"min":1}}', "'min' does not fit a score that is a label"),
         ('/d/films?rules={"niqe":{"max":5}}', "no clip of this dataset was measured for it"),
         ("/d/films?rules=" + "[" * 2500 + "]" * 2500, "the rules in the link are not JSON (nested too deep)"),
+        ("/d/films?rules=" + "[" * 5000, "the rules in the link are not JSON (Expecting value"),
         ('/d/films?rules={"motion.coarse":{"min":1' + "0" * 400 + "}}", "the number is too large"),
         ("/d/films?decision=../default", "cannot name a decision"),
     ],
@@ -72,6 +74,20 @@ def sent(server: str, path: str) -> str:
     status, _, body = fetch(server + quote(path, safe="/?="))
     assert status < 500
     return html.unescape(html.unescape(body.decode()))
+
+
+@pytest.mark.parametrize("route", ["browse/edit", "browse/takedown", "export/drop", "shards/keep"])
+@pytest.mark.parametrize(
+    ("body", "status"),
+    [("[" * 3000 + "]" * 3000, 422), ("[" * 300_000 + "]" * 300_000, 400), ("[NaN]", 422), (r'["\ud800"]', 422)],
+    ids=["deep", "too deep to parse", "NaN", "half of a surrogate pair"],
+)
+def test_a_body_that_cannot_be_repeated_is_refused_in_a_sentence(
+    server: str, route: str, body: str, status: int
+) -> None:
+    answer = httpx.post(f"{server}/d/films/{route}", content=body, headers={"Content-Type": "application/json"})
+    assert answer.status_code == status
+    assert "body" in answer.json()["detail"]
 
 
 def test_a_score_in_two_versions_is_named_above_the_filters(server: str) -> None:

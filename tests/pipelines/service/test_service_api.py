@@ -172,6 +172,12 @@ def test_an_export_that_cannot_be_met_says_why(service: Service) -> None:
     refused(service.http.post("/api/jobs/films-1/exports", json=elsewhere), 409, "cannot name a decision")
 
 
+def test_a_deeply_nested_body_is_refused(service: Service) -> None:
+    body, headers = "[" * 3000 + "]" * 3000, {"Content-Type": "application/json"}
+    refused(service.http.post("/api/jobs", content=body, headers=headers), 400, "nested too deep")
+    refused(service.http.post("/api/runs", content=body, headers=headers), 422, "body: Input should be")
+
+
 def test_no_route_reads_a_body_beyond_its_limit(service: Service) -> None:
     async def megabytes_read(method: str, path: str) -> int:
         sent = []
