@@ -7,6 +7,7 @@ import cv2
 import numpy as np
 from av.filter import Graph
 from av.video.frame import VideoFrame
+from av.video.plane import VideoPlane
 
 # ----------------------------------------------------------------------------------------------------------------------
 # The planes of a decoded frame as arrays: luma and the two of chroma.
@@ -35,11 +36,17 @@ def shrunk(plane: np.ndarray, size: tuple[int, int]) -> np.ndarray:
     return plane if (width, height) == size else cv2.resize(plane, size, interpolation=cv2.INTER_AREA)
 
 
-def _plane(plane: object, wide: bool) -> np.ndarray:
-    """The plane as an array without copying; rows may be padded."""
-    pixels = np.frombuffer(plane, np.uint16 if wide else np.uint8)  # type: ignore[call-overload]
-    array: np.ndarray = pixels.reshape(plane.height, -1)[:, : plane.width]  # type: ignore[attr-defined]
-    return array
+def row_bytes(plane: VideoPlane) -> np.ndarray:
+    """Return the plane's bytes without copying, as rows that may be padded."""
+    data = np.frombuffer(plane, np.uint8)  # type: ignore[call-overload]
+    stride = abs(plane.line_size)
+    last_row = len(data) - stride * (plane.height - 1)  # after a crop on the left, memory ends before its padding does
+    return np.ndarray((plane.height, last_row), np.uint8, data, strides=(stride, 1))
+
+
+def _plane(plane: VideoPlane, wide: bool) -> np.ndarray:
+    sample = np.dtype(np.uint16 if wide else np.uint8)
+    return row_bytes(plane)[:, : plane.width * sample.itemsize].view(sample)
 
 
 # ----------------------------------------------------------------------------------------------------------------------

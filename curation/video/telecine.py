@@ -15,9 +15,8 @@ from typing import Literal
 import cv2
 import numpy as np
 from av.video.frame import VideoFrame
-from av.video.plane import VideoPlane
 
-from curation.video.raw_frames import Filter, eight_bits, stored_planes
+from curation.video.raw_frames import Filter, eight_bits, row_bytes, stored_planes
 
 Field = Literal["top", "bottom"]
 FIELDS: tuple[Field, ...] = ("top", "bottom")
@@ -143,7 +142,7 @@ class Weaver:
         if split and before is not None and number == number_before + 1 and _kind(before) == _kind(frame):
             picture.make_writable()  # a copy, as the next frame may need the fields of this one
             for plane, plane_before in zip(picture.planes, before.planes, strict=True):
-                rows, rows_before = _rows(plane), _rows(plane_before)
+                rows, rows_before = row_bytes(plane), row_bytes(plane_before)
                 used = min(rows.shape[1], rows_before.shape[1])  # either may be padded
                 rows[self._second :: 2, :used] = rows_before[self._second :: 2, :used]
         return picture
@@ -151,12 +150,6 @@ class Weaver:
 
 def _kind(frame: VideoFrame) -> tuple[int, int, str]:
     return frame.width, frame.height, frame.format.name
-
-
-def _rows(plane: VideoPlane) -> np.ndarray:
-    """Its bytes, which can be written to."""
-    rows: np.ndarray = np.frombuffer(plane, np.uint8).reshape(plane.height, -1)  # type: ignore[call-overload]
-    return rows
 
 
 def _likeliest(against: np.ndarray) -> np.ndarray:
