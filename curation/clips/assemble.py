@@ -36,7 +36,8 @@ from curation.video.rational import as_fraction
 logger = logging.getLogger(__name__)
 
 _FINEST_QP, _PSNR_DB = 18, 44.0  # a higher PSNR than that of an export, which may encode these frames again
-# Motion in quarter pixels saves a seventh of the bytes of web video and adds 0.5 dB, and decoding takes no longer.
+# Motion in quarter pixels saves a seventh of the bytes of web video and adds 0.5 dB. A clip that an export encodes
+# again gets the same bytes and PSNR there without it.
 _X264_FOR_WEB_VIDEO = {"subq": "2"}
 _SEAM_PACKETS = 2  # FFmpeg's parser marks a packet up to so many before the one whose counter restarts
 
@@ -60,10 +61,12 @@ class Job:
         index: int,
         stream: VideoStream,
         given: np.ndarray | None = None,
+        *,
+        is_encoded_again: bool = False,
     ) -> None:
         """`given`: the frames that are shown, as a bool for each of the film; None where all are."""
         self.info, self.span, self.layout, self.index, self.stream = info, span, layout, index, stream
-        self.given = given
+        self.given, self._is_encoded_again = given, is_encoded_again
         self.codec = info.codec if layout.copied else whole_clip_codec(info)
         self.last_rank = int(info.decode_rank[span.start_frame : span.end_frame].max())
         self._packets: dict[int, av.Packet] = {}  # by frame number, in decoding order
@@ -127,7 +130,7 @@ class Job:
             quantizers = Quantizers(_FINEST_QP, coarsest, _PSNR_DB) if coarsest else None
             splice = self.layout.copied > 0
             sps_id = self._free_id() if splice and self.codec == "h264" else OUR_SPS_ID
-            options = _X264_FOR_WEB_VIDEO if coarsest else None
+            options = _X264_FOR_WEB_VIDEO if coarsest and not self._is_encoded_again else None
             self._encoder = PieceEncoder(
                 self.info, self.codec, splice=splice, x264_options=options, quantizers=quantizers, sps_id=sps_id
             )

@@ -120,13 +120,19 @@ _SOUND_LAG_S = 5  # sound that lies this far behind its picture in the file is g
 
 
 def cut_clips(
-    info: VideoInfo, spans: Sequence[ClipSpan], *, mode: Mode = "smart", threads: int = 1
+    info: VideoInfo,
+    spans: Sequence[ClipSpan],
+    *,
+    mode: Mode = "smart",
+    threads: int = 1,
+    is_encoded_again: bool = False,
 ) -> Iterator[EncodedClip | ClipFailure]:
     """Clips of `spans` in order, each as soon as it is complete. One failing leaves the others alone.
 
     Args:
         spans: as `plan` gives them: ascending and disjoint.
         threads: of the decoder. The clips' bytes do not depend on it.
+        is_encoded_again: an export will encode these clips again, so their edges get a cheaper motion search.
 
     Raises:
         ValueError: an unknown mode, or spans that overlap or leave the film.
@@ -145,7 +151,7 @@ def cut_clips(
         pictures = telecined_pictures(info, spans) if mode != "keyframe" else None
         if info.interlaced != is_interlaced(info):  # else what is remembered about this very index still holds
             info = replace(info, interlaced=is_interlaced(info))
-        yield from _Pass(info, spans, mode, threads, pictures).run()
+        yield from _Pass(info, spans, mode, threads, pictures, is_encoded_again=is_encoded_again).run()
 
 
 def _layouts(info: VideoInfo, spans: Sequence[ClipSpan], mode: Mode) -> list[Layout]:
@@ -171,9 +177,17 @@ class _Pass:
     """The state of one forward pass."""
 
     def __init__(
-        self, info: VideoInfo, spans: Sequence[ClipSpan], mode: Mode, threads: int, pictures: Pictures | None = None
+        self,
+        info: VideoInfo,
+        spans: Sequence[ClipSpan],
+        mode: Mode,
+        threads: int,
+        pictures: Pictures | None = None,
+        *,
+        is_encoded_again: bool = False,
     ) -> None:
         self.info, self.spans, self.mode, self.threads, self.pictures = info, spans, mode, threads, pictures
+        self.is_encoded_again = is_encoded_again
         self.layouts = _layouts(info, spans, mode)
         if info.combed and mode == "smart":
             for index, span in enumerate(spans):
@@ -254,7 +268,8 @@ class _Pass:
             if self.pictures is not None and (timed := self.pictures.spans[index]) is not None:
                 info, span, given = self.pictures.info, timed, self.pictures.given
             info = combed_part(info.at_frame(span.start_frame), span.start_frame, span.end_frame)
-            self.open.append(Job(info.exact, span.exact(info), self.layouts[index], index, self.stream, given))
+            parts = info.exact, span.exact(info), self.layouts[index], index, self.stream, given
+            self.open.append(Job(*parts, is_encoded_again=self.is_encoded_again))
             self.next_span += 1
 
     def _take(self, packet: av.Packet) -> None:

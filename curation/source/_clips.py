@@ -4,6 +4,8 @@ import math
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import chain
 from typing import Any
 
 import cv2
@@ -11,7 +13,7 @@ import numpy as np
 
 from curation.clips.check import failure_of
 from curation.clips.clean_range import clean_range
-from curation.clips.clip import ClipFailure, ClipSpan, EncodedClip, Mode, Stretch
+from curation.clips.clip import ClipFailure, ClipSpan, EncodedClip, Stretch
 from curation.clips.cut import cut_clips
 from curation.clips.delivery import DISTINCT_FRAMES, MAX_LOSS, plan_delivery
 from curation.clips.plan import StoredClip
@@ -112,7 +114,10 @@ class _ClipMaker:
             made.segments.append(index + len(made.segments))
             return Segment(source_id, made.segments[-1], held)
 
-        for batch in _batches(clock, info, spans, chosen.mode, made.failures):
+        is_cropped = chosen.encodes_crops and layout is not None and layout.has_bars
+        cut_some = partial(cut_clips, info, mode=chosen.mode, is_encoded_again=is_cropped)
+        clips = chain.from_iterable(map(cut_some, disjoint(spans)))
+        for batch in _batches(clock, info, spans, clips, made.failures):
             if (here := info.at_frame(batch[0].span.start_frame)) is not frames.info:
                 damaged, frames = frames.damaged, self.frames_of(here)
                 frames.damaged = damaged
@@ -291,10 +296,13 @@ def damage_in(info: VideoInfo, frames: FilmFrames, span: ClipSpan) -> ClipFailur
 
 
 def _batches(
-    clock: _Clock, info: VideoInfo, spans: Sequence[ClipSpan], mode: Mode, failures: list[ClipFailure]
+    clock: _Clock,
+    info: VideoInfo,
+    spans: Sequence[ClipSpan],
+    clips: Iterator[EncodedClip | ClipFailure],
+    failures: list[ClipFailure],
 ) -> Iterator[list[EncodedClip]]:
     """Clips as they are cut, a few of one format at a time; those that fail go to `failures`."""
-    clips = (clip for some in disjoint(spans) for clip in cut_clips(info, some, mode=mode))
     batch: list[EncodedClip] = []
     held = 0
     while True:

@@ -73,6 +73,11 @@ class SourceSettings:
         return self.key_frames and (self.exact_key_frames or not self._scores_luma)
 
     @property
+    def encodes_crops(self) -> bool:
+        """Whether the job's export crops clips by encoding them again, and not in their headers."""
+        return self.crop_limit is not None and not self.aligns_crops
+
+    @property
     def collects_luma(self) -> bool:
         return self._scores_luma or self.rough_key_frames
 

@@ -43,6 +43,10 @@ class SourceLayout:
     shared: Edges | None
     frames: Luma | None = None
 
+    @property
+    def has_bars(self) -> bool:
+        return self.frames is not None and self.picture.area < self.frames[0].size
+
 
 def source_layout(frames: Luma) -> SourceLayout | None:
     """From frames spread over the source; None without any."""
