@@ -9,7 +9,7 @@ import resource
 import subprocess
 import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -71,15 +71,23 @@ def _cpu_s() -> float:
     return time.process_time() + children.ru_utime + children.ru_stime
 
 
-def of_command(*arguments: object, environment: Mapping[str, str] | None = None) -> Cost:
+def python_of(checkout: Path | None) -> Path:
+    """Another checkout runs in its own environment, as it may need other libraries."""
+    if checkout is None or checkout.resolve() == Path(__file__).resolve().parents[2]:
+        return Path(sys.executable)
+    python = checkout.absolute() / ".venv/bin/python"
+    if not python.exists():
+        raise SystemExit(f"{checkout} has no environment; run `make setup` there")
+    return python
+
+
+def of_command(*arguments: object, checkout: Path | None = None) -> Cost:
     """The cost of a clipmill command. Its descendants are also polled, because Ray does not wait for its own."""
-    command = [Path(sys.executable).with_name("clipmill"), *map(str, arguments)]
-    if environment:  # it may name another checkout, which the installed script does not fit
-        command[:1] = sys.executable, "-P", "-c", "from pipelines.commands.main import main; main()"
+    command = [python_of(checkout).with_name("clipmill"), *map(str, arguments)]
     polled_s: dict[int, float] = {}
     own_before_s, peak_bytes = time.process_time(), 0
     with timed() as cost:
-        root = psutil.Popen(command, stdout=subprocess.DEVNULL, env=environment)
+        root = psutil.Popen(command, stdout=subprocess.DEVNULL)
         while root.poll() is None:
             with contextlib.suppress(psutil.Error):
                 processes = root, *root.children(recursive=True)

@@ -4,10 +4,8 @@ import argparse
 import hashlib
 import io
 import json
-import os
 import shutil
 import subprocess
-import sys
 import tarfile
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -20,7 +18,7 @@ import pyarrow.parquet as pq
 
 from tests.benchmarks.clean_clips import clean_pixels
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels, labelled_s
-from tests.benchmarks.harness import new_parser, of_command, of_decoding
+from tests.benchmarks.harness import new_parser, of_command, of_decoding, python_of
 
 HD_PX = 720  # short side
 _LONGEST_CLIP_S = 21
@@ -87,13 +85,13 @@ def run_job(checkout: Path, paths: Sequence[str], dataset: Path, options: Sequen
     shutil.rmtree(dataset, ignore_errors=True)  # a resumed job would cost less
     spec = dataset.with_suffix(".yaml")
     spec.write_text(json.dumps({"input": {"uris": list(paths)}}))
-    return of_command("curate", spec, "-o", dataset, *options, environment=_environment(checkout)).cpu_s
+    return of_command("curate", spec, "-o", dataset, *options, checkout=checkout).cpu_s
 
 
 def detect_cuts(checkout: Path, paths: Sequence[str]) -> Any:
     """The start and end of each transition that the default detector finds, by video."""
-    command = [sys.executable, "-c", _CUTS, *paths]
-    return json.loads(subprocess.check_output(command, cwd=checkout, env=_environment(checkout)))
+    command = [python_of(checkout), "-c", _CUTS, *paths]
+    return json.loads(subprocess.check_output(command, cwd=checkout))
 
 
 def stored_clips(dataset: Path, decision: str = "default") -> list[dict[str, Any]]:
@@ -134,7 +132,3 @@ def located(files: Mapping[str, Sequence[bytes]], videos: Mapping[str, Labels]) 
                 clip = Delivered(0, 0, 0, recognized=False)
             found[path].append(asdict(clip))
     return found
-
-
-def _environment(checkout: Path) -> dict[str, str]:
-    return os.environ | {"PYTHONPATH": str(checkout)}

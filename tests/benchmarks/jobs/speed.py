@@ -2,7 +2,7 @@ r"""The whole job, by default and with `--preset clean`, against a bare decode a
 
     python -m tests.benchmarks.jobs.speed FOLDER [--python /path/to/v2d/bin/python] [--data-juicer /path/to/bin/python]
 
-For the videos of docs/results.md, and against the checkout of an earlier release:
+For the videos of docs/results.md, and against the checkout of an earlier release, after `make setup` there:
 
     python -m tests.networks.videos tests/benchmarks/lists/speed_videos.json FOLDER --part test
     python -m tests.benchmarks.jobs.speed FOLDER --excerpt 30 70 --release CHECKOUT --python /path/to/v2d/bin/python
@@ -150,9 +150,8 @@ def _row(name: str, start: Cost, run: Run, decode: Cost) -> list[str]:
 
 
 def _ours(videos: Path, options: Sequence[str] = (), checkout: Path | None = None, judged: bool = False) -> Run:
-    environment = os.environ | {"PYTHONPATH": str(checkout.absolute())} if checkout else None
     with tempfile.TemporaryDirectory() as folder:
-        cost = of_command("curate", videos, "-o", folder, *options, environment=environment)
+        cost = of_command("curate", videos, "-o", folder, *options, checkout=checkout)
         run = _of_shards(cost, Path(folder, "shards/default"))
         return run._replace(dataset=_dataset_cells(cost, Path(folder))) if judged else run
 
