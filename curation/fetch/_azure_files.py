@@ -1,7 +1,9 @@
 """Azure's file system, with URLs that keep their account and keys that keep every character."""
 
+import atexit
 import logging
 import re
+import weakref
 from typing import Any
 
 import fsspec
@@ -25,6 +27,10 @@ class AzureFiles(fsspec.get_filesystem_class("abfs")):  # type: ignore[misc]
             )
         super().__init__(**options)
         self._url_account = url_account
+        # adlfs's finalizers need fsspec's loop. At exit they would run after it has stopped, and print a traceback.
+        for reference in weakref.getweakrefs(self):
+            if isinstance(reference.__callback__, weakref.finalize):
+                atexit.register(reference.__callback__)
 
     @classmethod
     def at(cls, url: str, account: str | None) -> tuple[AzureFiles, str]:
