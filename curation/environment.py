@@ -8,6 +8,8 @@ from pathlib import Path
 
 SCRATCH = "CLIPMILL_SCRATCH"
 """The environment variable that names a worker's own folder, which is deleted when the worker is killed."""
+SEGMENT_COPIES = "CLIPMILL_SEGMENT_COPIES"
+"""The one that names a job's folder of `curation.storage.segment_copies`."""
 
 
 def config_folder() -> Path:

@@ -22,7 +22,7 @@ from typing import Any
 from uuid import uuid4
 
 from curation.dataset.telemetry import VARIABLE as LOG
-from curation.environment import SCRATCH
+from curation.environment import SCRATCH, SEGMENT_COPIES
 
 _LAST_LINES, _LAST_BYTES = 5, 1000
 _ENVIRONMENT = {
@@ -177,7 +177,8 @@ def _listen(parent: Connection[Any, Any], told: queue.SimpleQueue[Any]) -> None:
         while True:
             told.put(parent.recv())
     finally:
-        shutil.rmtree(os.environ[SCRATCH], ignore_errors=True)
+        for name in os.environ.keys() & {SCRATCH, SEGMENT_COPIES}:  # a killed parent cannot delete them
+            shutil.rmtree(os.environ[name], ignore_errors=True)
         os._exit(0)
 
 

@@ -9,7 +9,7 @@ from curation.dataset.schema import scores_of
 from curation.dataset.segment import Segment, write_segment
 from curation.dataset.steps import save_segment
 from curation.dataset.telemetry import log_if_asked, span
-from curation.storage import segment_copies
+from curation.environment import SEGMENT_COPIES
 from curation.storage.storage import Storage
 from workers.wire import message, messages, server_note, unpack
 
@@ -22,7 +22,7 @@ class WriterActor:
     def __init__(self, output: str, copies: str | None = None) -> None:
         """`copies`: the folder of `segment_copies`. This process may have started before there was one."""
         if copies:
-            os.environ[segment_copies.FOLDER] = copies
+            os.environ[SEGMENT_COPIES] = copies
         self._storage = Storage(output)
         log_if_asked()
 

@@ -12,10 +12,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from curation.environment import SEGMENT_COPIES
 from curation.storage.store_cache import SMALL_BYTES
 
-FOLDER = "CLIPMILL_SEGMENT_COPIES"
-"""The environment variable that names their folder."""
 _SEGMENT = re.compile(r"/part-[0-9a-f]{32}-\d+\.(tar|parquet)\Z")
 _bytes_left = 512 << 20  # for each worker, which is about what a download takes
 
@@ -24,12 +23,12 @@ _bytes_left = 512 << 20  # for each worker, which is about what a download takes
 def keeping_copies() -> Iterator[None]:
     """Keep copies while the block runs."""
     with tempfile.TemporaryDirectory(prefix="clipmill-", ignore_cleanup_errors=True) as folder:
-        is_first = os.environ.setdefault(FOLDER, folder) == folder  # jobs in other threads share it
+        is_first = os.environ.setdefault(SEGMENT_COPIES, folder) == folder  # jobs in other threads share it
         try:
             yield
         finally:
             if is_first:
-                del os.environ[FOLDER]
+                del os.environ[SEGMENT_COPIES]
 
 
 def keep_copy(url: str, data: bytes) -> None:
@@ -53,6 +52,6 @@ def read_copy(url: str) -> bytes | None:
 
 
 def _path(url: str) -> Path | None:
-    if FOLDER not in os.environ or not _SEGMENT.search(url):
+    if SEGMENT_COPIES not in os.environ or not _SEGMENT.search(url):
         return None
-    return Path(os.environ[FOLDER], hashlib.sha256(url.encode()).hexdigest())
+    return Path(os.environ[SEGMENT_COPIES], hashlib.sha256(url.encode()).hexdigest())

@@ -12,6 +12,7 @@ import pytest
 
 from curation.fetch.archives import Archives
 from curation.fetch.local_file import fetched
+from curation.storage.segment_copies import keep_copy, keeping_copies, read_copy
 from workers.child import CannotStart, Child, started_ahead
 
 
@@ -87,6 +88,21 @@ def test_a_child_that_is_ended_leaves_no_download_behind(loses_its_parent):
         assert not download.parents[1].exists()
     finally:
         child.end()
+
+
+@pytest.mark.parametrize("loses_its_parent", [False, True])
+def test_a_jobs_copies_of_segments_outlast_a_child_but_not_its_parent(loses_its_parent):
+    url = f"s3://bucket/media/part-{'0' * 32}-0.tar"
+    with keeping_copies():
+        keep_copy(url, b"clips")
+        child = Child(HoldsADownload, ())
+        assert child.connection.recv() is None
+        if loses_its_parent:
+            process = psutil.Process(child.pid)
+            child.connection.close()
+            process.wait(60)
+        child.end()
+        assert read_copy(url) == (None if loses_its_parent else b"clips")
 
 
 def test_a_refused_job_prints_its_error_and_nothing_after_it(tmp_path):

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from curation.environment import SEGMENT_COPIES
 from curation.lists.numbers import write_bytes
 from curation.plural import plural
 from curation.scoring.column import all_fields
 from curation.scoring.plan import Task, given_by
-from curation.storage import segment_copies
 from pipelines.job.execution.workplace import Work
 from pipelines.spec import Spec
 from pipelines.spec.sections import Resources
@@ -23,7 +23,7 @@ def on_sources(spec: Spec, tasks: Sequence[Task], output: str) -> Work:
     """Cut sources into clips, score and store them."""
     settings = spec.settings_for(tasks, spec.gate_rules(), spec.crop_limit())
     settings = replace(settings, job=_fingerprint(spec, tasks))
-    writer = (WriterActor, (output, os.environ.get(segment_copies.FOLDER)))
+    writer = (WriterActor, (output, os.environ.get(SEGMENT_COPIES)))
     return Work((SourceActor, (settings, spec.resources.timeout)), tasks, settings.gates, writer)
 
 

@@ -13,6 +13,7 @@ from s3fs import S3FileSystem
 from curation.dataset.media import Media
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import parquet_bytes
+from curation.environment import SEGMENT_COPIES
 from curation.errors import CannotDecode
 from curation.fetch.pace import Pace
 from curation.storage import fence, segment_copies, store_cache
@@ -59,7 +60,7 @@ def test_a_video_takes_two_uploads_and_an_export_few(storage, requests, tmp_path
         dataset = curate(job(videos, storage.root, scores={"text": "off", "motion": "off"}))
     per_file = Counter(each.partition(" ")[2] for each in requests if "-0000." in each)
     assert sorted(per_file.values()) == [1] * 20, "the compaction reads the local copies"
-    assert segment_copies.FOLDER not in os.environ
+    assert SEGMENT_COPIES not in os.environ
     assert len(requests) < 450
     storage.remove_tree("shards")
     requests.clear()
