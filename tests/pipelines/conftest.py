@@ -65,9 +65,11 @@ def ray_cluster(s3_port: int) -> Iterator[Cluster]:
     os.environ |= {"METRICS_RECORD_INTERVAL_S": "600", "NODE_STATS_UPDATE_INTERVAL_SECONDS": "600"}
     os.environ |= {"EVENT_AGENT_REPORT_INTERVAL_SECONDS": "5"}
     import ray
+    from ray._private.authentication_test_utils import reset_auth_token_state
 
     from curation.cluster.connection import end, start
 
+    reset_auth_token_state()  # Ray read RAY_AUTH_MODE when the first test file imported it
     ray._private.ray_constants.RAY_DASHBOARD_STARTUP_TIMEOUT_S = 300  # not 60, which a busy machine can exceed
     for attempt in range(5):  # with a port of its own each time: a dashboard that came up late keeps the one before
         dashboard_port = free_port()
