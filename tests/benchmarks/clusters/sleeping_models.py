@@ -31,7 +31,8 @@ nvmlDeviceGetHandleByIndex = lambda index: index
 nvmlDeviceGetMemoryInfo = lambda index: types.SimpleNamespace(
     **dict.fromkeys(["total", "free"], 1e9 * float(os.environ["SLEEPING_GB"])))
 class RunsKernels(types.ModuleType):
-    device_problem = property(lambda module: lambda index: None)
+    def __getattribute__(self, name):  # Python skips a module's property from a line's second run on
+        return (lambda index: None) if name == "device_problem" else super().__getattribute__(name)
 if "curation.gpu" in sys.modules:
     sys.modules["curation.gpu"].__class__ = RunsKernels
 """
