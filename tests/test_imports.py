@@ -21,12 +21,12 @@ FRONT_ENDS = "api dashboard service commands"
 """The layers of `pipelines`, from the bottom. So the core imports no feature."""
 FOLDERS = {
     "curation": (
-        "version machine environment own_packages ray_usage gpu plural url_secrets advice addresses "
+        "version machine watchdog environment own_packages ray_usage gpu plural url_secrets advice addresses "
         "errors images bounded_json data_files stored_records weights fetch storage lists video cuts clips "
         "scoring scorers dataset rules source stored_clip cluster runs"
     ),
     # The other actors come after these.
-    "workers": "cpu_clock watchdog wire child node_check ledger tasks rendering "
+    "workers": "cpu_clock wire child node_check ledger tasks rendering "
     "_isolated scoring source_files source writer process preload preload_text",
     "pipelines": f"{CORE} {FEATURES} {FRONT_ENDS}",
     "model": (

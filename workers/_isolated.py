@@ -7,13 +7,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from curation import watchdog
 from curation.errors import CannotScore
 from curation.scoring.column import failure
 from curation.scoring.custom import described
 from curation.scoring.loaded import load
 from curation.scoring.plan import Task
 from curation.scoring.scorer import ClipInput, Context
-from workers import watchdog
 from workers.child import CannotStart, Child
 
 _SETUP_S = 3600.0  # it may download a model

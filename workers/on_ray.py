@@ -13,10 +13,9 @@ from typing import Any, Literal, NamedTuple
 import pyarrow as pa
 import ray
 
-from curation import gpu
+from curation import gpu, watchdog
 from curation.scoring.prefetch import Prefetch
 from curation.storage import attempts
-from workers import watchdog
 from workers.child import why_not_started
 from workers.node_check import missing_weights, unseen
 from workers.wire import Size, _blocks, messages, size_of, with_host

@@ -7,8 +7,8 @@ from typing import Any, Literal, NamedTuple
 
 import pyarrow as pa
 
+from curation import watchdog
 from curation.storage import attempts
-from workers import watchdog
 from workers.wire import Kind, _blocks, messages, size_of
 
 _UPLOADS, _UPLOAD_BYTES = 4, 16 << 20  # under way at once: a tiny video takes less time than its requests

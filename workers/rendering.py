@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 from uuid import uuid4
 
+from curation import watchdog
 from curation.clips.delivery import Delivery
 from curation.clips.mp4 import plain_copy
 from curation.errors import CannotDecode
 from curation.lists.numbers import write_bytes
 from curation.machine import workers_in_memory
-from workers import watchdog
 from workers.child import Child
 from workers.cpu_clock import count_elsewhere
 from workers.tasks import stop_if_abandoned

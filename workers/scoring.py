@@ -11,6 +11,7 @@ import cv2
 import pyarrow as pa
 
 from curation import gpu as _gpu
+from curation import watchdog
 from curation.dataset.schema import clock_of, merged_schema
 from curation.dataset.segment import Segment
 from curation.dataset.telemetry import span
@@ -22,7 +23,6 @@ from curation.scoring.plan import Task
 from curation.scoring.prefetch import Prefetch
 from curation.scoring.runner import Runner, in_this_process
 from curation.scoring.scorer import Context
-from workers import watchdog
 from workers._isolated import Isolated
 from workers.child import CannotStart
 from workers.wire import Kind, message, messages, pack, unpack

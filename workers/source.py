@@ -11,6 +11,7 @@ from typing import Any
 import cv2
 import pyarrow as pa
 
+from curation import watchdog
 from curation.clips.plan import StoredClip
 from curation.dataset.entries import Given, schema_of
 from curation.dataset.schema import CLIPS, merged_schema, scores_of
@@ -27,7 +28,6 @@ from curation.fetch.pace import Pace
 from curation.source import SourceReport, SourceSettings, SourceStage, StepsFinished, StoredSegment, failed_row
 from curation.source.position import reporting_position
 from curation.storage.storage import Storage
-from workers import watchdog
 from workers.child import answer_early
 from workers.node_check import container_of
 from workers.source_files import SourceFiles

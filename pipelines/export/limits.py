@@ -2,8 +2,8 @@
 
 from curation.data_files import read_yaml
 from curation.lists.numbers import seconds, size_bytes
+from curation.watchdog import Limits
 from pipelines.catalog.dataset import Dataset
-from workers.watchdog import Limits
 
 _DEFAULT_S = 3600.0  # as in a spec
 

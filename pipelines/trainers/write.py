@@ -28,6 +28,7 @@ from curation.fetch.content_credentials import SOURCE_TYPE, with_declarations
 from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.stored_records import NewerFormat, parse_record
 from curation.url_secrets import public
+from curation.watchdog import Limits
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.migrations.outside import FIXED, migrated_folder
@@ -55,7 +56,6 @@ from pipelines.trainers.sizes import Sizing
 from pipelines.trainers.target import Bucket, Trainer
 from workers.rendering import rendered
 from workers.tasks import each, threads
-from workers.watchdog import Limits
 
 RECORD = ".clipmill.json"
 

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from curation import watchdog
 from curation.storage.storage import Storage
 from curation.weights.remote import UrlWeights
-from workers import watchdog
 from workers.node_check import Needs, check_node, code_digest, marked, missing_weights
 from workers.on_ray import Worker
 from workers.wire import message
@@ -67,7 +67,7 @@ def test_a_node_downloads_missing_weights_once(tmp_path, monkeypatch):
 
 _HANGS = """
 import ctypes
-from workers import watchdog
+from curation import watchdog
 def decode(): ctypes.PyDLL(None).sleep(600); decode()
 watchdog.start(watchdog.Limits(600), "hanging-worker")
 print(flush=True)

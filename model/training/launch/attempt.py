@@ -9,7 +9,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from typing import Any, Literal, NoReturn
 
 import torch
@@ -76,7 +76,7 @@ class Attempt:
             RankLost: in place of the error that another rank's end caused.
         """
         self._id = on_first_rank(lambda: self._add_record(launch, retries), self._ranks.control)
-        with self.watch.watching(), self._stopping_promptly():
+        with self.watch.watching(), self._killed_if_frozen(), self._stopping_promptly():
             try:
                 yield
                 dist.barrier(self._ranks.control)  # the first rank takes the store with it
@@ -162,6 +162,12 @@ class Attempt:
         """Return whether the compiler has ended an earlier attempt in this stage. A collective operation."""
         history = self.history
         return on_first_rank(lambda: history is not None and history.has_compiler_failed(stage), self._ranks.control)
+
+    def _killed_if_frozen(self) -> AbstractContextManager[None]:
+        """Ray and Slurm kill such a rank themselves."""
+        if self._ranks.world > 1 and torchrun.is_under_torchrun():
+            return torchrun.killed_if_frozen(lambda: self.watch.limit_s)
+        return nullcontext()
 
     @contextmanager
     def _stopping_promptly(self) -> Iterator[None]:

@@ -4,16 +4,23 @@ import logging
 import os
 import secrets
 import signal
+import sys
+import threading
 import time
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import psutil
 import torch.distributed as dist
 
+from curation import watchdog
+
 log = logging.getLogger("clipmill.train")
 _AGENT_NAMES = ("torchrun", "torch.distributed.run", "torch.distributed.launch")
 _POLL_S = 0.05
+_BEAT_S = 1.0
+_TO_BE_NAMED_S = 60.0  # in which the other ranks report a frozen one as frozen, before it is killed
 _OWN_STORE = "TORCH_DISABLE_SHARE_RDZV_TCP_STORE"  # without it, only the first round is told the address of the store
 
 
@@ -31,6 +38,29 @@ def warn_of_defaults() -> None:
     restarts_nodes = int(os.environ.get("TORCHELASTIC_MAX_RESTARTS", "0")) and os.environ["GROUP_WORLD_SIZE"] != "1"
     if restarts_nodes and os.environ.get(_OWN_STORE) != "1":
         log.warning("by default torchrun fails on all nodes when one joins later; start it with %s=1", _OWN_STORE)
+
+
+@contextmanager
+def killed_if_frozen(limit_s: Callable[[], float]) -> Iterator[None]:
+    """Have this rank killed soon after it has been silent for the present limit of a hang.
+
+    A frozen rank ignores SIGTERM. Its agent would wait for all of `TORCH_ELASTIC_SHUTDOWN_TIMEOUT`, which is meant for
+    a checkpoint, and meanwhile the other agents would give up their rendezvous.
+    """
+    done = threading.Event()
+
+    def beat() -> None:
+        with watchdog.step():
+            while not done.wait(_BEAT_S):
+                watchdog.allow(limit_s() + _TO_BE_NAMED_S)
+
+    limits = watchdog.Limits(limit_s() + _TO_BE_NAMED_S, memory_bytes=sys.maxsize)
+    watchdog.start(limits, f"rank-{secrets.token_hex(8)}")
+    threading.Thread(target=beat, daemon=True).start()
+    try:
+        yield
+    finally:
+        done.set()
 
 
 def fresh_prefix(store: dist.Store, rank: int, world: int) -> str:

@@ -23,6 +23,7 @@ from curation.storage.arrow_memory import arrow_file
 from curation.storage.attempts import is_in_attempt
 from curation.storage.storage import Storage
 from curation.storage.tars import BLOCK, TarWriter
+from curation.watchdog import Limits
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.media import checked_member, stored_media, why
 from pipelines.export.shards._encoded import KEY, encoding_key, has_encoded, read_encoded
@@ -31,7 +32,6 @@ from pipelines.export.shards._samples import RELATIVE, Sample, meta_of_file
 from pipelines.export.shards.layout import OWN_DIGEST, SOURCES
 from workers.rendering import rendered
 from workers.tasks import in_threads, threads
-from workers.watchdog import Limits
 
 _SELECTED_BY = {
     "rate_fps": pa.float64(), "width": pa.int32(), "height": pa.int32(), "motion_coarse": pa.float64(),

@@ -9,13 +9,13 @@ from functools import partial
 
 from ray.exceptions import RayError
 
+from curation import watchdog
 from curation.cluster import view
 from curation.url_secrets import without_secrets
 from pipelines.job.execution._actors import Actor, ActorPool, now
 from pipelines.job.execution._reconciler import Reconciler
 from pipelines.job.execution.health import Health
 from pipelines.report.usage import MOST_STALLS, STALLED_S, NodeUsage, SizedBy, StageUsage, Stall, Usage
-from workers import watchdog
 
 _ID_DIGITS = 6  # of a node's ID, which tells nodes of one host name apart
 

@@ -18,9 +18,9 @@ import pyarrow as pa
 from curation.dataset.steps import set_idle
 from curation.scoring.prefetch import SERVER_BATCHES
 from curation.storage.storage import Storage
+from curation.watchdog import Limits
 from pipelines.errors import JobFailed
 from pipelines.job.resources.demands import Pool
-from workers.watchdog import Limits
 
 # ----------------------------------------------------------------------------------------------------------------------
 # The driver's part in a long video whose steps several workers share (see `curation.dataset.steps`).

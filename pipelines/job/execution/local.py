@@ -16,6 +16,7 @@ from uuid import uuid4
 
 import pyarrow as pa
 
+from curation import watchdog
 from curation.storage.attempts import shared_claim
 from curation.url_secrets import without_secrets
 from pipelines.errors import Refused
@@ -23,7 +24,6 @@ from pipelines.job.execution._fetch_ahead import input_for, next_for, object_of
 from pipelines.job.execution._queue import Block, places_for
 from pipelines.job.execution.executor import BATCH_BYTES, Event, Outcome, Stage
 from pipelines.report.usage import MOST_STALLS, STALLED_S, NodeUsage, StageUsage, Stall, Totals, Usage
-from workers import watchdog
 from workers.child import Child
 from workers.process import Entered, Gathering, StageChain
 from workers.source import OVERDUE

@@ -19,6 +19,7 @@ import pyarrow as pa
 import ray
 from ray.exceptions import RayError, RayTaskError
 
+from curation import watchdog
 from curation.cluster import view
 from curation.storage.attempts import Run
 from pipelines.job.cluster.membership import Grant
@@ -34,7 +35,6 @@ from pipelines.job.execution.health import Failure, Health, doubt_about
 from pipelines.job.resources.demands import demand_of
 from pipelines.job.resources.share import Claim, Share
 from pipelines.report.usage import Usage
-from workers import watchdog
 from workers.ledger import Ledger
 from workers.on_ray import Scored
 from workers.source import SourceActor

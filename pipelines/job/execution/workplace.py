@@ -21,6 +21,7 @@ from curation.scoring.plan import Task, by_stage, uses
 from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE
 from curation.storage.segment_copies import keeping_copies
 from curation.storage.storage import TEMPORARY_PREFIX
+from curation.watchdog import Limits
 from curation.weights.implementations import LOCAL_CAPTIONER
 from curation.weights.published import TRANSNETV2
 from pipelines.catalog.dataset import Dataset
@@ -50,7 +51,6 @@ from pipelines.spec import Spec
 from workers.scoring import ScorerActor
 from workers.source import SourceActor
 from workers.tasks import Trust, using
-from workers.watchdog import Limits
 
 if TYPE_CHECKING:
     from pipelines.job.cluster.membership import Membership

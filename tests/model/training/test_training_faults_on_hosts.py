@@ -147,6 +147,10 @@ class Watcher:
         [rank] = [each for each in node.processes(self._title) if each.children()]  # a decoding process has its title
         return rank
 
+    def decoder_on(self, node):
+        [decoder] = set(self.rank_on(node).children()) & set(node.processes(self._title))
+        return decoder
+
 
 @pytest.mark.parametrize("launcher_class", [OnRay, UnderTorchrun])
 def test_a_run_ends_by_itself_with_the_losses_of_an_undisturbed_one(tmp_path, undisturbed, launcher_class):
@@ -170,7 +174,7 @@ def test_a_run_ends_by_itself_with_the_losses_of_an_undisturbed_one(tmp_path, un
         for node in [*nodes, nodes[1]]:
             print(f"kill on {node.name}: {watcher.restart_after(watcher.rank_on(node).kill)} s")
 
-        watcher.rank_on(nodes[2]).children()[0].kill()
+        watcher.decoder_on(nodes[2]).kill()
         watcher.advance(10)
 
         def freeze_and_damage():

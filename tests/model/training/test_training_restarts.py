@@ -1,6 +1,10 @@
 """When restarts end, which hosts are avoided, what counts as a hang, and how torchrun's ranks find each other."""
 
+import os
 import queue
+import signal
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -154,3 +158,22 @@ def test_ranks_that_torchrun_restarts_do_not_meet_their_predecessors():
             (prefix,) = set(ranks.map(fresh_prefix, [store] * world, range(world), [world] * world))
         prefixes.append(prefix)
     assert len(set(prefixes)) == 3
+
+
+_FREEZING_RANK = """
+import os, signal, time
+from model.training.launch import torchrun
+
+torchrun._BEAT_S, torchrun._TO_BE_NAMED_S = 0.05, 1.0
+with torchrun.killed_if_frozen(lambda: 1.0):
+    time.sleep(3)
+    print("a rank that only waits lives", flush=True)
+    os.kill(os.getpid(), signal.SIGSTOP)
+"""
+
+
+def test_a_frozen_rank_does_not_keep_its_agent_waiting(tmp_path):
+    environment = os.environ | {"TMPDIR": str(tmp_path)}
+    command = [sys.executable, "-c", _FREEZING_RANK]
+    ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
+    assert (ended.returncode, ended.stdout) == (-signal.SIGKILL, "a rank that only waits lives\n"), ended.stderr

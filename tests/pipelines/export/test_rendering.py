@@ -7,6 +7,7 @@ import threading
 import pyarrow.parquet as pq
 import pytest
 
+from curation.watchdog import Limits
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.limits import rendering_limits
 from pipelines.export.shards.write import export
@@ -14,7 +15,6 @@ from pipelines.trainers.run import Order, export_for
 from tests.pipelines.decisions import decide
 from tests.synthetic import make_dataset, mp4
 from workers import rendering
-from workers.watchdog import Limits
 
 HANGS, SWELLS, CRASHES, GOOD = (36, 37, 38, 39)
 
