@@ -17,7 +17,7 @@ from tests.benchmarks.__main__ import programs
 from tests.benchmarks.harness import file_hash, of_command
 from tests.benchmarks.large_datasets.grown_dataset import grow
 from tests.large_models import pull
-from tests.media import Join, Shot, film_frames, make_film
+from tests.media import Join, Shot, film, film_frames, make_film
 from tests.media.sounds import SENTENCES, speech, video_with
 from tests.references import ROOT
 
@@ -53,7 +53,7 @@ SMOKE_RUNS = {
     "even_motion VIDEOS/a.mp4": "median video",
     "export_sync DATASET EXPORT": "a.mp4, 25.00",
     "false_captions": "became true",
-    "features VIDEOS/a.mp4 work --sizes small --places disk": "| Browse: dropping one clip | page |",
+    "features TURNED/a.mp4 work --sizes small --places disk": "| Browse: dropping one clip | page |",
     "features VIDEOS/a.mp4 work --sizes large --places s3 --videos 11 --clips 300 --rows curate join": "| join |",
     "find --clips 2000": "recall",
     "first_use trainer --clips 20000": "after imports",
@@ -217,6 +217,13 @@ class Inputs:
             (folder / kind / "480p/man").mkdir(parents=True)
             for number, image in enumerate(images):
                 cv2.imwrite(str(folder / kind / f"480p/man/{number:05}.png"), image)
+
+    def turned(self, folder: Path) -> None:
+        """Half a minute in which no footage repeats: a video that has copies cannot be removed alone."""
+        turns = [f"[0]{turn},scale=320:180,setsar=1[{turn}]" for turn in ("null", "vflip", "transpose")]
+        graph = ";".join([*turns, "[null][vflip][transpose]concat=3"])
+        command = ["ffmpeg", "-v", "error", "-i", film("bikes.mp4"), "-filter_complex", graph, folder / "a.mp4"]
+        subprocess.run(command, check=True)
 
     def middlebury(self, folder: Path) -> None:
         """A texture that moves two pixels to the right."""

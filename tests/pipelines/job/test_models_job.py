@@ -201,5 +201,5 @@ def test_the_paper_profile_runs_on_small_checkpoints(
     sample = samples[row["clip_id"]]
     assert sample["txt"].decode() == next(text for text in captions[2:] + captions[:2] if text)
     written = json.loads(sample["json"])
-    assert [written[column] for column in CAPTION_COLUMNS.values()] == captions
+    assert [written.get(column) for column in CAPTION_COLUMNS.values()] == captions  # unused kinds are left out
     assert "embedding" not in written

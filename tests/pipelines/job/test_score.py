@@ -91,6 +91,8 @@ def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
     here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With real models, and a film that is large enough for them."""
+    # The overlay network is also shown what a source's shots share, which a stored clip cannot know.
+    monkeypatch.setattr("curation.scorers.overlays.overlays.shared_edges", lambda _: None)
     large = {"input": {"uris": [str(film("bikes.mp4")), str(film("carphone_pristine.mp4"))]}}
     dataset = curate(job(tmp_path / "out", **OFF, **large))
     spec, before = job(dataset.storage.local(), **ON, **large), rows(dataset)
