@@ -95,7 +95,7 @@ RULES = {
     "bars are removed": (_transitions, "without_bars", lambda thumbs: thumbs),
     "held frames are skipped": (_transitions, "new_frames", lambda thumbs, _: np.arange(len(thumbs))),
     "the networks run at 6 fps too": (_transitions, "_slow", nothing),
-    "colours weigh a proposal": (Content, "weigh", lambda _, candidate: candidate),
+    "colours weigh a proposal": (Content, "weigh", lambda _, candidate, hard_cuts: candidate),
     "the paper's passes": (Content, "passes", nothing),
     "jump cuts": (_transitions, "jump_cuts", nothing),
     "blends": (_transitions, "blends", nothing),
