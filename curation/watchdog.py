@@ -197,5 +197,6 @@ def _bytes_of(process: psutil.Process) -> int:
 
 if __name__ == "__main__":
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the driver's to answer
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a launcher sends it to the whole group, and a hung worker survives
     with suppress(psutil.NoSuchProcess):
         _Watch(sys.argv[1], *map(int, sys.argv[2:])).run()

@@ -168,6 +168,8 @@ torchrun._BEAT_S, torchrun._TO_BE_NAMED_S = 0.05, 1.0
 with torchrun.killed_if_frozen(lambda: 1.0):
     time.sleep(3)
     print("a rank that only waits lives", flush=True)
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    os.killpg(0, signal.SIGTERM)  # as its agent does
     os.kill(os.getpid(), signal.SIGSTOP)
 """
 
@@ -175,5 +177,5 @@ with torchrun.killed_if_frozen(lambda: 1.0):
 def test_a_frozen_rank_does_not_keep_its_agent_waiting(tmp_path):
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     command = [sys.executable, "-c", _FREEZING_RANK]
-    ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
+    ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, process_group=0)
     assert (ended.returncode, ended.stdout) == (-signal.SIGKILL, "a rank that only waits lives\n"), ended.stderr
