@@ -4,7 +4,8 @@
 
 Each side has a head and a worker on separate hosts, which share one core. The sides run at the same time and swap cores
 after each run, so that the machine's speed is the same for both. A job on one video of a second shows how much later a
-job starts and ends; then a default job curates the videos in FOLDER. CPU time is that of all processes of both hosts.
+job starts and ends; then a job without filters curates the videos in FOLDER.
+CPU time is that of all processes of both hosts.
 """
 
 import os
@@ -49,6 +50,7 @@ class Side:
     def __init__(self, stack: ExitStack, release: str | None, videos: Path) -> None:
         hosts = stack.enter_context(Hosts(Path(stack.enter_context(tempfile.TemporaryDirectory()))))
         self._shared, self._runs, source = hosts.shared, 0, PROJECT
+        self._options = ["--address=auto"] if release else ["--address=auto", "--preset=none"]  # the release's default
         if release:
             with source_of(release) as folder:
                 source = shutil.copytree(folder, hosts.shared / "release", ignore=shutil.ignore_patterns("pynvml.py"))
@@ -69,14 +71,7 @@ class Side:
         for process in (process for host in self._hosts for process in host.processes()):
             subprocess.run(["taskset", "-acp", str(core), str(process.pid)], capture_output=True)
         self._runs += 1
-        words = [
-            "curate",
-            self._shared / name,
-            "-o",
-            self._shared / f"out{self._runs}",
-            "--address=auto",
-            "--preset=none",
-        ]
+        words = ["curate", self._shared / name, "-o", self._shared / f"out{self._runs}", *self._options]
         before, began = self._cpu_times(), time.monotonic()
         job, seen = self._hosts[0].start("taskset", "--cpu-list", core, *CLIPMILL, *words), dict(before)
         while job.poll() is None:
