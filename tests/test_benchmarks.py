@@ -97,7 +97,7 @@ SMOKE_RUNS = {
     "single_shots VIDEOS work": "| split | 1 |",
     "subject_motion DAVIS work --part tuning": "rank correlation",
     "speed VIDEOS": "--preset clean",
-    "stored_bytes DATASET work --clips 1": "| compact |",
+    "stored_bytes FINE work --clips 1": "| compact |",
     "stock_marks VIDEOS VIDEOS work": "0 of 1 other videos",
     "time_flaws VIDEOS work": "rolling bands",
     "svd_directory work --tiny --size 64x64 --frames 2 --steps 1": "compare:",
@@ -188,6 +188,10 @@ class Inputs:
 
     def dataset(self, folder: Path) -> None:
         clipmill.curate(self.path("VIDEOS"), str(folder))
+
+    def fine(self, folder: Path) -> None:
+        """A dataset whose clip is large and sharp enough for `finetune`."""
+        clipmill.curate(str(film("bigbuckbunny.mp4")), str(folder))
 
     def seed(self, folder: Path) -> None:
         of_command("curate", self.path("VIDEOS"), "-o", folder, "--preset", "clean", "--profile", "offline")
