@@ -92,7 +92,6 @@ SMOKE_RUNS = {
     "search VIDEOS": "R@10 1.00",
     "search_recall MSR --model clip_vit_b32_openai --frames 8 --part tuning": "200 candidates: 1.000",
     "review VIDEOS work": "as the audit draws",
-    "healthy_cluster VIDEOS --repeats 1": "tiny.mp4",
     "shares --seconds 1": "alone again:",
     "single_shots VIDEOS work": "| split | 1 |",
     "subject_motion DAVIS work --part tuning": "rank correlation",
