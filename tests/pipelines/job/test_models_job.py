@@ -201,5 +201,7 @@ def test_the_paper_profile_runs_on_small_checkpoints(
     sample = samples[row["clip_id"]]
     assert sample["txt"].decode() == next(text for text in captions[2:] + captions[:2] if text)
     written = json.loads(sample["json"])
-    assert [written.get(column) for column in CAPTION_COLUMNS.values()] == captions  # unused kinds are left out
+    used = ("caption_spatial", "caption_temporal", "caption_merged")
+    in_sample = {column: written[column] for column in CAPTION_COLUMNS.values() if column in written}
+    assert in_sample == {column: row[column] for column in used}
     assert "embedding" not in written

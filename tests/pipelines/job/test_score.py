@@ -87,12 +87,15 @@ def niqe_of_stored_clip(dataset: Dataset, row: dict[str, Any], folder: Path) -> 
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("sees_other_shots", [True, False], ids=["by default", "shot by shot"])
 def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
-    here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sees_other_shots: bool
 ) -> None:
     """With real models, and a film that is large enough for them."""
     # The overlay network is also shown what a source's shots share, which a stored clip cannot know.
-    monkeypatch.setattr("curation.scorers.overlays.overlays.shared_edges", lambda _: None)
+    close = {"title_card", "screen_recording", "inset", "overlay_left"} if sees_other_shots else set()
+    if not sees_other_shots:
+        monkeypatch.setattr("curation.scorers.overlays.overlays.shared_edges", lambda _: None)
     large = {"input": {"uris": [str(film("bikes.mp4")), str(film("carphone_pristine.mp4"))]}}
     dataset = curate(job(tmp_path / "out", **OFF, **large))
     spec, before = job(dataset.storage.local(), **ON, **large), rows(dataset)
@@ -117,7 +120,8 @@ def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
         for name in (
             row.keys() - from_2_fps - from_film - {"continuity", "near_duplicate", "duplicate_of", "nearest_clip"}
         ):
-            assert row[name] == whole[clip_id][name], name
+            expected = whole[clip_id][name]
+            assert row[name] == (pytest.approx(expected, rel=0.03) if name in close else expected), name
     assert 0 < encoded_again < len(after)
     assert {row["near_duplicate_model"] for row in after.values()} == {whole[clip_id]["embedding_model"]}
     assert all(row["images_s"] > 0 for row in dataset.sources().to_pylist())
