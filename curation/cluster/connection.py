@@ -339,7 +339,7 @@ def token_path() -> Path:
 
 
 def make_token() -> Path:
-    """The file of this user's Ray token, made if there is none, and readable by nobody else. (Ray's own is 0644.)"""
+    """The file of this user's Ray token, made if there is none, and readable by nobody else."""
     path = token_path()
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     try:
