@@ -6,6 +6,7 @@ import click
 
 from pipelines.commands.curate import refuse
 from pipelines.spec import Spec, SpecError, read_spec
+from pipelines.spec.former_models import newly_named_retired
 from pipelines.spec.presets import with_preset
 from pipelines.spec.spec_template import TEMPLATE
 
@@ -26,9 +27,11 @@ def template() -> None:
 def validate(spec: str) -> None:
     """Say whether SPEC can be run; exit code 2 and one line when not."""
     try:
-        read_spec(spec)
-    except SpecError as error:
+        retired = newly_named_retired(read_spec(spec))
+    except (SpecError, OSError) as error:
         refuse(str(error))
+    if retired:
+        refuse("; ".join(retired))
     click.echo(f"{spec}: good")
 
 

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from curation.lists.numbers import seconds, size_bytes, write_bytes, write_seconds
 from curation.weights.remote import LocalWeights
+from curation.weights.retired import RETIRED
 from pipelines.commands.curate import resolve
 from pipelines.commands.main import main
 from pipelines.commands.spec import command
@@ -235,6 +236,22 @@ def test_a_spec_may_come_from_standard_input() -> None:
         result = CliRunner().invoke(main, ["curate", "-"], input=text)
         assert result.exit_code == 2
         assert result.output.startswith(f"clipmill: standard input: {said}")
+
+
+@pytest.mark.parametrize("retired", RETIRED, ids=lambda each: f"{each.key}={each.name}")
+def test_validate_accepts_a_retired_model_only_for_a_dataset_that_has_it(tmp_path: Path, retired) -> None:
+    named = retired.name
+    for key in reversed(retired.key.split(".")):
+        named = {key: named}
+    path = tmp_path / "job.yaml"
+    text = yaml.safe_dump({"input": {"uris": ["films"]}, "output": str(tmp_path / "out"), **named})
+    path.write_text(text)
+    refused = CliRunner().invoke(command, ["validate", str(path)])
+    assert refused.exit_code == 2
+    assert f"{retired.name} is retired; use {retired.replacement}" in refused.output
+    (tmp_path / "out").mkdir()
+    (tmp_path / "out" / "job.yaml").write_text(text)
+    assert CliRunner().invoke(command, ["validate", str(path)]).exit_code == 0
 
 
 def test_validate_render_and_schema(tmp_path: Path) -> None:
