@@ -60,8 +60,15 @@ def lines(summary: dict[str, Any]) -> list[str]:
     if rule := summary["rules"].get(SPLIT):
         for name, side in rule["splits"].items():
             videos = counted(side["sources"], "video")
-            advice = "; give --validation a number of videos, such as 1, or add videos" * (not side["clips"])
+            advice = "" if side["clips"] else f"; {_way_to_fill(rule['splits'])}"
             found.append(f"  {name}: {clip_count(side['clips'])} of {videos}, {clock(side['seconds'])}{advice}")
         if dropped := rule["clips"]["dropped_alone"]:
             found.append(f"  dropped from validation as near-duplicates of training clips: {count(dropped)}")
     return found
+
+
+def _way_to_fill(splits: dict[str, Any]) -> str:
+    """Return the advice for a split with an empty side."""
+    if sum(side["sources"] for side in splits.values()) > 1:
+        return "give --validation a number of videos, such as 1"
+    return "a split needs kept clips of two different videos, so add videos or loosen the rules"

@@ -297,6 +297,13 @@ def test_the_trainer_trains_on_one_split_and_validates_on_the_other(topics):
     assert side.isdisjoint(ids(clips.split("train")))
 
 
+def test_the_advice_for_an_empty_split_fits_its_cause(topics):
+    tiny_share = run("decide", topics, "--name", "tiny", "--validation", "0.0001%")
+    assert "validation: 0 clips of 0 videos, 0.0 s; give --validation a number of videos" in tiny_share.output
+    one_video = run("decide", topics, "--name", "one", "--budget", "1", "--validation", "1")
+    assert "validation: 0 clips of 0 videos, 0.0 s; a split needs kept clips of two" in one_video.output
+
+
 @pytest.mark.parametrize("videos", [1, 2, 3])
 def test_a_number_of_validation_videos_counts_those_with_a_kept_clip(topics, videos):
     clips = clipmill.open(topics)
