@@ -22,7 +22,8 @@ from statistics import median
 from typing import Any, NamedTuple
 
 from curation.machine import cpu_count
-from curation.storage.attempts import TASKS, Attempt, Revoked, Run, with_claims, writing_as
+from curation.storage.attempts import TASKS, Attempt, Run, with_claims, writing_as
+from curation.storage.fence import Revoked
 from curation.storage.storage import Storage
 from curation.storage.store_cache import catch_up, forget_listings
 from workers.cpu_clock import CpuClock, count_elsewhere

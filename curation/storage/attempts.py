@@ -27,7 +27,6 @@ from typing import NamedTuple
 
 from curation.storage import fence as _fence
 from curation.storage.fence import OPEN, REVOKED, Fence
-from curation.storage.fence import Revoked as Revoked
 from curation.storage.storage import Storage
 from curation.storage.store_cache import afresh, as_listed
 

@@ -42,7 +42,7 @@ def owned(
     run: str = "",
     is_current: Callable[[], bool] | None = None,
 ) -> Iterator[None]:
-    """Own the tree while the block runs. Once a successor has taken over, every change raises `attempts.Revoked`.
+    """Own the tree while the block runs. Once a successor has taken over, every change raises `Revoked`.
 
     Args:
         folder: where the lease and the claim are, if not at the top.

@@ -45,7 +45,7 @@ def _write_pair(folder: Path, order: SampleOrder) -> None:
     from torch.nn.modules.module import register_module_forward_hook
 
     from model.errors import SamplingError
-    from model.training.run import stage_folder
+    from model.training._checks import stage_folder
     from model.training.run_file.config_file import load_config
     from model.training.run_file.untrusted import check_model_files
     from model.training.tools.trained_models import starting_model

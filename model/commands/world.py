@@ -57,8 +57,8 @@ def judge_command(config: str, output: Path, repeats: int, seed: int) -> None:
     """
     from model._device import default_device
     from model.tasks.video_model import VideoModel
+    from model.training._checks import stage_folder
     from model.training.checkpoints.results import MODEL
-    from model.training.run import stage_folder
     from model.training.run_file.config_file import load_config
     from model.world.judge import judge
 

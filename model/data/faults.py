@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 from curation.dataset.shard_listing import VersionError
 from curation.fetch.failures import is_refusal
-from curation.storage.attempts import Revoked
+from curation.storage.fence import Revoked
 from curation.stored_records import NewerFormat
 
 log = logging.getLogger("clipmill.train")

@@ -47,8 +47,9 @@ from model.families.svd.family import sample_like
 from model.families.svd.starting_point import starting_point
 from model.tasks.sampling import SamplingOptions
 from model.tasks.video_model import VideoModel
+from model.training._checks import memory_of, stage_folder
 from model.training.launch.ranks import process_group
-from model.training.run import memory_of, prepare, run, stage_folder
+from model.training.run import prepare, run
 from model.training.run_file.config import DataConfig, StageConfig, TrainConfig
 from model.training.run_file.config_file import ConfigError, from_anywhere, load_config, parse_config, render
 from model.training.stage_data.run_data import RunData

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from curation.storage import attempts
+from curation.storage.fence import Revoked
 from curation.storage.locks import Held, owned
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
@@ -103,7 +104,7 @@ def guarded[Result](change: Callable[[], Result], what: str) -> Result:
 
     try:
         return retry(checked_change, what)
-    except attempts.Revoked:
+    except Revoked:
         if _attempt and _read_record(_attempt.output).number < _attempt.number:
             raise FileNotFoundError(f"{what}: this rank does not see the run's output; share that folder") from None
         raise Replaced(f"{what}: {_REPLACED}") from None
@@ -135,7 +136,7 @@ def _take(attempt: _Attempt, run: str, locks: ExitStack, way_out: str) -> tuple[
     try:
         retry(lock, f"locking {output.root}")
         return retry(write_record, f"locking {output.root}"), attempts.shared_claim()
-    except (Held, attempts.Revoked) as error:
+    except (Held, Revoked) as error:
         raise ConfigError(f"{output.root}: {error}; {way_out}") from None
     except OSError as error:
         if is_passing(error):

@@ -28,9 +28,8 @@ from model.training._checks import (
     checked_data,
     checked_layout,
     settings_like,
+    stage_folder,
 )
-from model.training._checks import memory_of as memory_of
-from model.training._checks import stage_folder as stage_folder
 from model.training._groups import Ranks, on_first_rank
 from model.training._output import Folder, is_there, output_folder, read_file, remove_files, write_file
 from model.training.checkpoints.results import LORA, MODEL, UNFINISHED, is_finished, keep_model, load_result

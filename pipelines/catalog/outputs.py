@@ -12,7 +12,8 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import Any
 
-from curation.storage.attempts import OWNER, TASKS, Revoked, claimed, revoke_runs
+from curation.storage.attempts import OWNER, TASKS, claimed, revoke_runs
+from curation.storage.fence import Revoked
 from curation.storage.locks import Held, owned, tidying
 from curation.storage.storage import Storage
 from curation.storage.store_cache import afresh

@@ -1,1 +1,4 @@
-"""The one home of what earlier releases stored differently."""
+"""The one home of what earlier releases stored differently.
+
+Only the renaming of columns is in `curation.dataset.migrations`, since the readers in that lower layer need it.
+"""

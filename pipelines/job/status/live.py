@@ -16,7 +16,8 @@ from dataclasses import asdict, dataclass, field, replace
 from itertools import islice
 from typing import Literal, NamedTuple
 
-from curation.storage.attempts import Revoked, with_claims
+from curation.storage.attempts import with_claims
+from curation.storage.fence import Revoked
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from curation.url_secrets import public

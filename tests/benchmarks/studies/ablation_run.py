@@ -19,7 +19,7 @@ from safetensors.torch import load_file
 
 from model.commands.train import INTERRUPTED
 from model.tasks.video_model import VideoModel
-from model.training.run import stage_folder
+from model.training._checks import stage_folder
 from model.training.run_file.config_file import load_config
 from model.video_io import to_bytes
 from pipelines.ablation.study import _write

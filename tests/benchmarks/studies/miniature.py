@@ -32,7 +32,8 @@ import yaml
 from scipy import stats
 
 from model.tasks.video_model import VideoModel
-from model.training.run import run, stage_folder
+from model.training._checks import stage_folder
+from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from model.training.tools.recipe import recipe
 from model.video_io import film_frames, to_bytes

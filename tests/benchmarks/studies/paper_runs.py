@@ -11,7 +11,8 @@ from model.conditioning.text import OpenClipTextEncoder
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks.description import ModelDescription
 from model.tasks.video_model import VideoModel
-from model.training.run import run, stage_folder
+from model.training._checks import stage_folder
+from model.training.run import run
 from model.training.run_file.config_file import parse_config
 from tests.benchmarks.studies.rendered_clips import VIEWS, camera_clip, orbit_clip, shard_of, world_clip
 

@@ -31,8 +31,8 @@ from model.data.sample import TrainingSample
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks import ImageToVideo, VideoModel
 from model.tasks.description import published_image_to_video
+from model.training._checks import memory_of
 from model.training.launch.ranks import process_group
-from model.training.run import memory_of
 from model.training.run_file.config_file import parse_config
 from model.training.stage import StageTrainer
 from tests.benchmarks.harness import new_parser

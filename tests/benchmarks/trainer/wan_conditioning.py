@@ -20,8 +20,9 @@ import torch
 from PIL import Image
 
 from model.data.sample import TrainingSample
+from model.training._checks import stage_folder
 from model.training.launch.ranks import process_group
-from model.training.run import prepare, stage_folder
+from model.training.run import prepare
 from model.training.run_file.config_file import parse_config
 from tests.benchmarks.harness import new_parser, print_table
 from tests.benchmarks.trainer import wan_peer

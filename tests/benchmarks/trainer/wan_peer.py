@@ -34,9 +34,10 @@ from model.data.sample import TrainingSample
 from model.families.wan.lora import write_lora
 from model.network.weight_files import read_weights
 from model.tasks.lora_files import DIFFUSERS_FILE
+from model.training._checks import stage_folder
 from model.training._groups import Ranks
 from model.training.launch.ranks import process_group
-from model.training.run import prepare, stage_folder
+from model.training.run import prepare
 from model.training.run_file.config_file import parse_config
 from model.training.stage import StageTrainer
 from tests.benchmarks.harness import new_parser, print_table, timed

@@ -12,7 +12,8 @@ from model.families.svd.starting_point import starting_point
 from model.network.activation_memory import ActivationBytes
 from model.network.unet import UNetConfig, VideoUNet
 from model.tasks import VideoModel
-from model.training.run import memory_of, run
+from model.training._checks import memory_of
+from model.training.run import run
 from model.training.run_file.config import ComputeConfig
 from model.training.step.costs import MemoryEstimate
 from model.training.step.optimizers import Ema, ExactAdamW, Muon

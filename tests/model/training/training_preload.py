@@ -13,12 +13,13 @@ import torch
 import torch.utils.tensorboard
 
 from model.families.svd.starting_point import starting_point
-from model.training.run import memory_of
+from model.training._checks import memory_of
 from model.training.run_file.config_file import parse_config
 from tests.model.smallest_network import smallest_network
 from tests.model.training.training_runs import chain
 
 torch.set_num_threads(1)
+import_module("model.training.run")
 import_module("peft")
 _smallest = smallest_network()  # for as long as the fork server lives
 _smallest.__enter__()

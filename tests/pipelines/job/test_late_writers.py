@@ -21,7 +21,8 @@ import clipmill
 from curation.dataset.segment import segment_name
 from curation.dataset.steps import Steps
 from curation.storage import fence as _fence
-from curation.storage.attempts import ACTORS, PREFIX, TASKS, Attempt, Revoked, Run, claimed, revoke_runs, writing_as
+from curation.storage.attempts import ACTORS, PREFIX, TASKS, Attempt, Run, claimed, revoke_runs, writing_as
+from curation.storage.fence import Revoked
 from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
 from pipelines.export.shards.write import export

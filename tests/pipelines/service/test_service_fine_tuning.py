@@ -10,8 +10,8 @@ from click.testing import CliRunner
 from safetensors.torch import save_file
 
 from model.tasks.random_model import tiny_random_model
+from model.training._checks import memory_of
 from model.training.family import starting_point
-from model.training.run import memory_of
 from model.training.run_file.config_file import parse_config
 from pipelines.commands.main import main
 from pipelines.dashboard.run.differences import differing_settings

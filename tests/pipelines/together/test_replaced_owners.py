@@ -16,7 +16,8 @@ import pytest
 
 from curation.storage import fence
 from curation.storage import locks as lease
-from curation.storage.attempts import SPARES, TASKS, Revoked, Run, writing_as
+from curation.storage.attempts import SPARES, TASKS, Run, writing_as
+from curation.storage.fence import Revoked
 from curation.storage.locks import owned
 from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
