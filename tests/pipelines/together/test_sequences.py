@@ -83,6 +83,11 @@ def stored_clips(video, start, end):
     return [Frames(video, *pair) for pair in pairwise(edges)]
 
 
+def video_number(source_uri):
+    """A merge appends `#` and an id to the second of two sources with one URI."""
+    return int(source_uri.partition(".mp4")[0][-1])
+
+
 def run_job(videos, root, name, folder, video, span, is_lowered=False):
     listed, spans = root / f"{name}-{video}.csv", [span, SHORT] if video else [span]
     lines = [f"{videos}/{video}.mp4,{start / FPS},{end / FPS},{LISTED}\n" for start, end in spans]
@@ -160,7 +165,7 @@ class Sequences(RuleBasedStateMachine):
         found = {}
         self.opened[name] = clipmill.open(self.path(name))  # as in a dashboard, what was read stays in memory
         for clip in self.opened[name]:
-            video = int(clip.source_uri.partition(".mp4")[0][-1])
+            video = video_number(clip.source_uri)
             found[Frames(video, clip.start_frame, clip.start_frame + clip["frames"])] = clip
             self.ids.setdefault(video, set()).add(clip.clip_id)
         return found
@@ -279,7 +284,7 @@ class Sequences(RuleBasedStateMachine):
                 clipmill.open(self.path(name)).undo_edit()
             elif change:
                 for row in changed:
-                    self.oracles[name].say("overlay", Frames(int(row["source_uri"][-5]), 0, SHORT[1]), present)
+                    self.oracles[name].say("overlay", Frames(video_number(row["source_uri"]), 0, SHORT[1]), present)
                 self.undos[name] = []
         self.check(name)
 
@@ -464,7 +469,7 @@ class Sequences(RuleBasedStateMachine):
 
         if self.expected(name) and prune_clips(self.path(name), ["default"], False, asking(meanwhile), print).clips:
             stored = Dataset(self.path(name)).clips(["source_uri", "media_file"]).to_pylist()
-            self.pruned |= {int(row["source_uri"][-5]) for row in stored if row["media_file"] == "pruned"}
+            self.pruned |= {video_number(row["source_uri"]) for row in stored if row["media_file"] == "pruned"}
             self.undos = {name: [] for name in self.oracles}
 
     @precondition(lambda self: len(self.editable()) > 8)
