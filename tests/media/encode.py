@@ -143,6 +143,9 @@ def _options(
         params = f"keyint={keyint}:min-keyint={min(keyint, 12)}:scenecut={cut}:open-gop={int(open_gop)}"
         if bframes is not None:
             params += f":bframes={bframes}"
+        if codec == "libx264":
+            # With AVX-512, the macroblock tree reads memory that nobody wrote, so a film would differ between runs.
+            params += ":cpu-independent=1"
         if codec == "libx265":
             params += ":log-level=error:pools=1:frame-threads=1"
             preset = "ultrafast" if preset == "veryfast" else preset
