@@ -10,6 +10,8 @@ clip is found if it is in one group with the original's clip that it overlaps mo
 The published figure is of `--videos 0 36 --copies 3 --kinds graded marked cropped graded later mirrored`. That run and
 `fast_motion` had the 52 test videos from the repositories of prescottc4, NewblyAaron, Ruan-Marcelo, jura39bot,
 yashpal4390, anastasia-doroshkova, openvla, ESSOYA, boriiiborii, tarplayer1 and JanSobeslav.
+The figure for smaller copies is of `--kinds reduced rescaled`, on the 40 of them that are not from openvla, boriiiborii
+or tarplayer1.
 """
 
 import subprocess
@@ -46,12 +48,13 @@ KINDS = {
     "repeated": (f"vflip,tpad=stop_duration={GAP_S}:color=red,split,concat", 25),
     "blocky": ("null", 45),
     "rescaled": ("scale=iw/2:ih/2", 28),
+    "reduced": ("scale=iw*3/4:ih*3/4", 20),
     "letterboxed": ("scale=480:400:force_original_aspect_ratio=decrease:force_divisible_by=2,pad=480:400:-1:-1", 28),
     "graded": ("eq=gamma=1.3:contrast=1.15:saturation=1.4:gamma_r=1.1:gamma_b=0.85", 25),
     "marked": ("drawbox=iw*0.8:ih*0.05:iw*0.15:ih*0.08:white@0.7:fill", 25),
 }
 """ffmpeg's filter and x264's CRF."""
-DEFAULT_KINDS = [kind for kind in KINDS if kind not in ("graded", "marked")]
+DEFAULT_KINDS = [kind for kind in KINDS if kind not in ("reduced", "graded", "marked")]
 MOST_PIXELS = 854 * 480
 
 
