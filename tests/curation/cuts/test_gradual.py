@@ -63,13 +63,18 @@ def test_a_fade_ends_where_it_ends_though_the_picture_moves_on(found: Find, tmp_
     assert abs(opening.end_frame - 16) <= 4
 
 
-def test_a_cut_right_after_a_dissolve_is_not_lost_in_it(found: Find, tmp_path: Path) -> None:
-    """As where a title comes up over the end of a shot; the cut changes more than the whole dissolve does."""
+@pytest.mark.parametrize(("found", "slack"), [("cascade", 0), ("paper", 4)], indirect=["found"])
+def test_a_cut_right_after_a_dissolve_is_not_lost_in_it(found: Find, slack: int, tmp_path: Path) -> None:
+    """As where a title comes up over the end of a shot; the cut changes more than the whole dissolve does.
+
+    Where the paper's detector ends a dissolve depends on the encoding, by as many frames as `check_span` allows.
+    """
     still = Shot("bunny", 50, "static", start=80)
     shots = (still, replace(still, frames=18, mirror=True), Shot("bikes.1", 50, "static"))
     labels = make_film(tmp_path / "a.mp4", shots, [Join("dissolve", 16), Join()], size=(320, 180), rate=25)
     dissolve, cut = found(labels.path)
-    assert (dissolve.kind, dissolve.end_frame) == ("gradual", labels.joins[0].end_frame)
+    assert dissolve.kind == "gradual"
+    assert 0 <= labels.joins[0].end_frame - dissolve.end_frame <= slack
     assert spans([cut]) == [("hard", 52, 52)]
 
 
