@@ -56,7 +56,7 @@ def test_a_module_that_hides_one_of_ours_is_named(tmp_path):
 def test_the_documented_examples_run_beside_a_model_py(tmp_path, monkeypatch):
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     (tmp_path / "videos").mkdir()
-    make_film(tmp_path / "videos/a.mp4", [Shot("bikes.2", 60)], size=(432, 240))
+    make_film(tmp_path / "videos/a.mp4", [Shot("bikes.4", 55)], size=(432, 240))
     (tmp_path / "model.py").write_text("raise SystemExit('the model of the user was imported')")
     for name, code in re.findall(r"```python\n# (\S+)\n(.*?)```", PAGE, re.S):
         (tmp_path / name).write_text(code)
@@ -64,7 +64,7 @@ def test_the_documented_examples_run_beside_a_model_py(tmp_path, monkeypatch):
     (tmp_path / "example.py").write_text("".join(unnamed) + "print(kept[0].frames().shape)\n")
     done = python(tmp_path, "example.py")
     assert done.returncode == 0, done.stderr
-    assert "(60, 240, 432, 3)" in done.stdout
+    assert "(55, 240, 432, 3)" in done.stdout
     assert "leaked" not in done.stderr
     assert list(tmp_path.glob("wan-set/**/*.mp4"))
     for line in re.search(r"```sh\n(.*?)```", PAGE, re.S)[1].splitlines():

@@ -26,7 +26,7 @@ def test_clean_keeps_the_best_copy_and_later_runs_keep_manual_choices(tmp_path, 
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     videos, out = tmp_path / "videos", tmp_path / "out"
     videos.mkdir()
-    make_film(videos / "b.mp4", [Shot("bikes.2", 60)], size=(432, 240))
+    make_film(videos / "b.mp4", [Shot("bunny", 60)], size=(432, 240))
     worse = ["-s", "324x180", "-sws_flags", "bilinear", "-crf", "26"]
     subprocess.run(["ffmpeg", "-v", "error", "-i", videos / "b.mp4", *worse, videos / "a.mp4"], check=True)
     job = {"decision": {"rules": {"sharpness": {"min": 0}}}, "progress": False}
