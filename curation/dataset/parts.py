@@ -49,7 +49,7 @@ class Parts:
     """What the last merge joined.
 
     Attributes:
-        copied: the merged dataset has its own copy of the media.
+        copied: it was merged with `--copy`, so it copies the media of partitions too.
         left_out: what `--partial` went on without, in words.
     """
 

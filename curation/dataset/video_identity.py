@@ -14,6 +14,8 @@ VIDEO_COLUMNS = ("source_id", CONTENT_ID)
 """The columns that `video_ids` reads."""
 FILE_COLUMNS = ("source_uri", "size_bytes", "checksum", "input_hash")
 """The columns of `sources/` that `file_keys` reads."""
+NAMESAKE_SUFFIX = "#[0-9a-f]{8}$"
+"""Matches the start of a `source_id`, which is appended to the URI of a video when another one has its path."""
 
 
 def video_ids(rows: pa.Table | pa.RecordBatch) -> pa.ChunkedArray:
@@ -33,7 +35,7 @@ def file_keys(sources: pa.Table) -> pa.ChunkedArray:
 
     It is the size and the checksum. A list's video without a checksum has its path instead, and any other has null.
     """
-    path = pc.replace_substring_regex(sources["source_uri"], "#[0-9a-f]{8}$", "")  # a merge may have appended an id
+    path = pc.replace_substring_regex(sources["source_uri"], NAMESAKE_SUFFIX, "")
     listed_path = pc.if_else(pc.not_equal(sources["input_hash"], 0), path, None)
     content = pc.coalesce(sources["checksum"].cast(pa.string()), listed_path)
     return pc.binary_join_element_wise(sources["size_bytes"].cast(pa.string()), content, "/")

@@ -60,17 +60,21 @@ def recalled_in_spec(spec: Mapping[str, Any], job: str = "") -> dict[str, Any]:
     return {key: map_texts(recalled, each) if key in _KEYS_WITH_URLS else each for key, each in spec.items()}
 
 
-def remember_spec(spec: Mapping[str, Any], job: str = "", *, replaces: bool = True) -> None:
-    """Keep the URLs of a job spec that have a password.
+def remember_spec(spec: Mapping[str, Any], job: str = "", *, replaces: bool = True) -> bool:
+    """Keep the URLs of a job spec that have a password. Return False if one is kept only until this process ends.
 
     Args:
         job: keep them for this job of a service alone, whose users share one account.
         replaces: also where an earlier password is known.
     """
+    is_saved = True
     for url in _urls(spec):
         stored = without_passwords(url)
-        if stored != url and (replaces or _recalled(job, stored) == stored):
-            _remember(_file(job, stored), url)
+        file = _file(job, stored)
+        if stored != url and (replaces or not os.path.isfile(file)):
+            _remember(file, url)
+            is_saved &= file not in _remembered
+    return is_saved
 
 
 def _urls(spec: Mapping[str, Any]) -> list[str]:
@@ -85,14 +89,20 @@ def _urls(spec: Mapping[str, Any]) -> list[str]:
 
 
 def _remember(file: Path, url: str) -> None:
+    temporary = file.with_suffix(f".{os.urandom(4).hex()}")  # partitions start at the same time
     try:
         file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        temporary = file.with_suffix(f".{os.urandom(4).hex()}")  # partitions start at the same time
         temporary.touch(mode=0o600)
-        temporary.write_bytes(os.fsencode(url))
+        with temporary.open("wb") as opened:
+            opened.write(os.fsencode(url))
+            opened.flush()
+            os.fsync(opened.fileno())
         temporary.replace(file)
+        _remembered.pop(file, None)
     except OSError:
         _remembered[file] = url
+        with suppress(OSError):
+            temporary.unlink()
 
 
 def _recalled(job: str, stored: str) -> str:

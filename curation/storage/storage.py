@@ -396,10 +396,39 @@ class Storage:
         with self._changing(old):
             self._copy_object(self.path(old), self.path(new))
 
+    def copy_from(self, source: Storage, old: str, new: str) -> None:
+        """`copy` from another tree. One disk makes a hard link, so neither file may change afterwards."""
+        if self.is_local and source.is_local and self._link_from(source, old, new):
+            return
+        if self.fs is source.fs and not self.is_local:
+            with self._changing(new):
+                self._copy_object(source.path(old), self.path(new))
+            return
+        with self.new_file(new) as file:
+            source.download(old, file.name)
+
+    def can_link(self, source: Storage, name: str) -> bool:
+        """Whether `copy_from` of this file takes no space."""
+        trial = TEMPORARY_PREFIX + uuid.uuid4().hex
+        try:
+            return self.is_local and source.is_local and self._link_from(source, name, trial)
+        finally:
+            self.remove(trial)
+
+    def _link_from(self, source: Storage, old: str, new: str) -> bool:
+        try:
+            with self.writing(new) as temporary:
+                os.link(source.path(old), temporary)
+        except OSError as error:
+            if error.errno not in _CANNOT_LINK:
+                raise
+            return False
+        return True
+
     def _copy_object(self, old: str, new: str) -> None:
-        """Only S3 copies by itself. Azure would do it in the background, and `new` would be empty meanwhile."""
+        """S3 and GCS copy by themselves. Azure would do it in the background, and `new` would be empty meanwhile."""
         self.fs.invalidate_cache()
-        if self.is_s3:
+        if self.is_s3 or "gs" in self.fs.protocol:
             with self._putting(new) as path:
                 self.fs.cp_file(old, path)
             return

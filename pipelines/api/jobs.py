@@ -127,7 +127,7 @@ def merge(
 
     Args:
         parts: folders, URLs or globs.
-        copy: copy the clips too, so that `output` no longer needs its parts.
+        copy: copy the clips of partitions also where they cannot be hard-linked.
         shards: write the shards of the job's decision.
         partial: continue without the partitions that are missing or unfinished.
         mixed_models: accept a column whose scores are from different models.

@@ -8,13 +8,16 @@ from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.scores.trims import recorded_yield_s
 from pipelines.catalog.words.formatting import clip_count, clock, count
 from pipelines.changes.merging.merge import Merged, Options, merge
+from pipelines.changes.removal.parts import uses_parts
 from pipelines.commands.curate import running
+
+_IN_PARTS = "in the parts: keep these, or merge again with --copy"
 
 
 @click.command("merge", context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("parts", nargs=-1, required=True, metavar="DATASET...")
 @click.option("-o", "--output", required=True, metavar="OUT", help="Folder or URL of the merged dataset.")
-@click.option("--copy", is_flag=True, help="Copy the clips too, so that OUT no longer needs its parts.")
+@click.option("--copy", is_flag=True, help="Copy the clips of partitions also where they cannot be hard-linked.")
 @click.option("--shards", is_flag=True, help="Write the shards of the job's decision, as `clipmill curate` does.")
 @click.option("--partial", is_flag=True, help="Continue without the partitions that are missing or unfinished.")
 @click.option("--mixed-models", is_flag=True, help="Accept a column whose scores are from different models.")
@@ -24,9 +27,9 @@ from pipelines.commands.curate import running
 def command(parts: tuple[str, ...], output: str, address: str | None, **options: bool) -> None:
     """Combine the partitions of a job, or unrelated datasets, into one dataset.
 
-    DATASET is a folder, a URL or a glob such as 's3://clips/run/part-*'. It is only read, and its clips stay where
-    they are. A video that is in two parts counts once, and near-duplicates are found across parts. Edits, manual
-    choices and removals carry over, and decisions are made again on all clips.
+    DATASET is a folder, a URL or a glob such as 's3://clips/run/part-*'. It is only read. OUT gets its own clips,
+    on one disk as hard links. A video that is in two parts counts once, and near-duplicates are found across parts.
+    Edits, manual choices and removals carry over, and decisions are made again on all clips.
 
     Run it again after a part has changed, or to add parts. A merge that was stopped is resumed by the same command.
     """
@@ -46,7 +49,7 @@ def _summary(merged: Merged) -> list[str]:
         "videos": count(merged.videos) + copies,
         "clips": f"{count(clips['candidates'])}, {clock(seconds['candidates'])}",
         "kept": f"{clip_count(clips['kept'])}, {clock(recorded_yield_s(record))}, by decision {name}",
-        "media": "copied" if merged.parts.copied else "in the parts: keep these, or merge again with --copy",
+        "media": _IN_PARTS if uses_parts(merged.dataset) else "its own, so it does not need the parts",
         "shards": storage.url(f"shards/{name}") if merged.spec.shards.write else f"to write them: {export}",
         "dataset": storage.url(),
         "report": storage.url("report.html"),

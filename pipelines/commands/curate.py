@@ -91,6 +91,12 @@ RETRY_FAILED = "input.retry_failed=true"
     help="Add these inputs to the dataset OUT, with the settings that it has. Without inputs, add what its own have "
     "gained: new videos, or with --set clips.min=1s the shots that were too short.",
 )
+@click.option(
+    "--replace",
+    multiple=True,
+    metavar="FILE_OR_FOLDER",
+    help="Delete the clips of the videos that were here before the files changed. By default they stay.",
+)
 @retry_option
 @partition_option
 def command(
@@ -106,6 +112,7 @@ def command(
     more: tuple[str, ...] = (),
     add: bool = False,
     partition: str | None = None,
+    replace: tuple[str, ...] = (),
 ) -> None:
     """Turn videos into a dataset of training clips, with shards and a report.
 
@@ -123,6 +130,8 @@ def command(
     changes = with_profile(changes, profile)
     if retry_failed:
         changes = (*changes, RETRY_FAILED)
+    if replace:
+        changes = (*changes, f"input.replace={json.dumps(list(map(local_uri, replace)), ensure_ascii=False)}")
     if add:
         lock_job(output or Spec.model_fields["output"].default)
     try:

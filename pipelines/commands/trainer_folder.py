@@ -186,6 +186,8 @@ def _outcome(written: Written, folder: str) -> str:
         said.append(f"{counted(written.captions_kept, 'caption')} left as you changed them")
     if written.captions_restored:
         said.append(f"{count(written.captions_restored)} deleted captions written again")
+    if written.caches_deleted:
+        said.append(f"{counted(written.caches_deleted, 'outdated file')} of the trainer's cache deleted (cache again)")
     said += [f"your caption {name} fits no video now and is not used" for name in written.captions_unused]
     if written.uncaptioned:
         said.append(f"{counted(written.uncaptioned, 'piece')} could not be captioned and have their clip's caption")

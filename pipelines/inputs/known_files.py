@@ -1,15 +1,18 @@
 """Compare a dataset's sources with their files as they are now."""
 
 import os
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from curation.dataset.schema import CONTENT_ID
+from curation.dataset.video_identity import NAMESAKE_SUFFIX, video_id
 from curation.errors import CannotDecode
 from curation.fetch.archives import Archives
 from curation.fetch.identity import checksum, source_id
@@ -17,12 +20,11 @@ from curation.fetch.input_policy import Forbidden
 from curation.fetch.local_file import fetched
 from curation.fetch.location import local_path
 from curation.fetch.member import file_name
-from curation.plural import plural
 from curation.source import failed_row
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs._given import CHANGED
 from pipelines.inputs.found import Found
-from pipelines.inputs.sources import is_there
+from pipelines.inputs.sources import absolute, is_there
 from pipelines.inputs.survey import Survey, Touched
 from workers.tasks import in_threads
 
@@ -31,36 +33,62 @@ from workers.tasks import in_threads
 #
 # Another size is enough. Another modification time is not: a folder that was copied or touched must not be curated
 # again, so these files are read and compared.
+#
+# Other content is another video, as on a camera's next card. So the earlier one keeps its clips, under another name.
 
 _THREADS = 8
 _AT_ONCE = 32  # neighbours share an open archive
 
 Row = dict[str, Any]
+_Content = Literal["same", "repaired", "other", "unreadable"]
+"""`repaired`: only bytes outside the samples of its id differ, so it is the same video, and is curated again."""
 
 
 class Changes(NamedTuple):
     rows: list[Row]
-    """For `sources/`. They take changed videos out of the dataset, and note the new version of the others."""
-    remarks: list[str]
+    """For `sources/`. They forget changed files that gave no clip, and note the new version of unchanged ones."""
+    displaced: dict[str, Found]
+    """By its path, the new name of each video with clips whose file has other content now."""
 
 
 def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Callable[[int, int], None]) -> Changes:
     """`fps`: of folders of frames. `show` is told how many files of how many have been compared."""
     touched, changed = work.touched(), set(work.resized())
     if not (touched or changed):
-        return Changes([], [])
+        return Changes([], {})
     sources = dataset.sources([*touched, *changed])
-    rows, done = [], 0
+    rows, repaired, done = [], set[str](), 0
     for some in in_threads(partial(_compare, work), _batches(sources, touched, fps), _THREADS):
-        rows += [row for row, is_same in some if is_same]
-        changed.update(row["source_uri"] for row, is_same in some if is_same is False)
+        rows += [row for row, content in some if content == "same"]
+        changed.update(row["source_uri"] for row, content in some if content == "other")
+        repaired.update(row["source_uri"] for row, content in some if content == "repaired")
         show(done := done + len(some), len(touched))
-    curated = _having(sources.filter(pc.field("status") == "ok"), "source_uri", list(changed))
-    remarks = [f"the content of {plural(len(curated), 'video')} has changed; they are curated again"] if curated else []
-    changed.update(work.copies_of(list(changed)))
+    displaced = {}
+    for row in _having(sources.filter(pc.field("clips") > 0), "source_uri", list(changed)).to_pylist():
+        name = f"{row['source_uri']}#{row['source_id'][:8]}"
+        displaced[row["source_uri"]] = Found(name, row["size_bytes"], None, row["file_version"])
+    changed |= repaired
+    changed.update(work.copies_of(list(changed)))  # a displaced video then moves to the path of its copy
+    changed -= displaced.keys()
     rows = [row for row in rows if row["source_uri"] not in changed]
-    rows += [failed_row(uri, CHANGED, "its content has changed") for uri in sorted(changed)]
-    return Changes(rows, remarks)
+    rows += [changed_row(uri) for uri in sorted(changed)]
+    return Changes(rows, displaced)
+
+
+def changed_row(uri: str) -> Row:
+    """Return the row that stands for a path until its new content is curated."""
+    return failed_row(uri, CHANGED, "its content has changed")
+
+
+def displaced_in(work: Survey, places: Sequence[str]) -> list[str]:
+    """Return the uris of the videos that were earlier at one of these paths, or in one of these folders or archives."""
+    folders = tuple(f"{absolute(place).rstrip('/')}/" for place in places)
+    found = []
+    for uri in work.displaced() if places else ():
+        path = work.address(re.sub(NAMESAKE_SUFFIX, "", uri))
+        if any(f"{each}/".startswith(folders) for each in (path, path.rpartition("::")[2])):
+            found.append(uri)
+    return found
 
 
 def _having(sources: pa.Table, column: str, values: Sequence[str]) -> pa.Table:
@@ -72,31 +100,32 @@ def _batches(sources: pa.Table, touched: dict[str, Touched], fps: float | None) 
         yield [(row, touched[row["source_uri"]]) for row in batch.to_pylist()], fps
 
 
-def _compare(work: Survey, files: list[tuple[Row, Touched]], fps: float | None) -> list[tuple[Row, bool | None]]:
-    """Each row with its file's present version, and whether the content is the same; None if it cannot be read now."""
-    found: list[tuple[Row, bool | None]] = []
+def _compare(work: Survey, files: list[tuple[Row, Touched]], fps: float | None) -> list[tuple[Row, _Content]]:
+    """Each row with its file's present version, and what that file holds now."""
+    found: list[tuple[Row, _Content]] = []
     with closing(Archives()) as archives:
         for row, now in files:
             try:
-                is_same = _is_same(work.address(row["source_uri"]), row, now, archives, fps)
+                content = _content(work.address(row["source_uri"]), row, now, archives, fps)
             except CannotDecode, Forbidden, OSError:
-                is_same = None
-            found.append((row | {"file_version": now.version}, is_same))
+                content = "unreadable"
+            found.append((row | {"file_version": now.version}, content))
     return found
 
 
-def _is_same(uri: str, row: Row, now: Touched, archives: Archives, fps: float | None) -> bool | None:
+def _content(uri: str, row: Row, now: Touched, archives: Archives, fps: float | None) -> _Content:
     is_first_look = row["file_version"] is None  # earlier releases noted no version
     if row["checksum"] is None:
-        has_id = row["source_id"] is not None and not now.has_spans
+        has_id = row[CONTENT_ID] is not None or (row["source_id"] is not None and not now.has_spans)
         if not has_id or (is_first_look and local_path(uri) is None):
-            return is_first_look
+            return "same" if is_first_look else "other"
     with fetched(uri, {"fps": fps} if fps else {}, archives) as source:
-        if row["checksum"] is not None:
-            crc = checksum(source.path)
-            return None if crc is None else bool(crc == row["checksum"])
+        if row["checksum"] is not None and (crc := checksum(source.path)) in (None, row["checksum"]):
+            return "unreadable" if crc is None else "same"
         with open(source.path, "rb") as file:
-            return bool(source_id(file, os.path.getsize(source.path)) == row["source_id"])
+            if source_id(file, os.path.getsize(source.path)) != video_id(row):
+                return "other"
+    return "same" if row["checksum"] is None else "repaired"
 
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -112,15 +141,13 @@ _Key = tuple[Any, ...]
 def moved_files(
     work: Survey, dataset: Dataset, fps: float | None, show: Callable[[int, int], None]
 ) -> dict[str, Found]:
-    """By the uri of a source that is no longer there, or was signed again, the new source with its content.
+    """By the uri of a source that is no longer there, the new source with its content.
 
     `fps`: of folders of frames. `show` is told how many files of how many have been read.
     """
-    moved = work.signed_again()
+    moved: dict[str, Found] = {}
     old_uris, new = work.perhaps_moved()
-    renewed = {each.uri for each in moved.values()}
-    new = [each for each in new if each.uri not in renewed]
-    are_there = in_threads(is_there, zip(map(work.address, old_uris)), _LOOKUP_THREADS)
+    are_there = in_threads(_has_file, zip(map(work.address, old_uris)), _LOOKUP_THREADS)
     gone = [uri for uri, there in zip(old_uris, are_there, strict=True) if not there]
     if not gone:
         return moved
@@ -148,6 +175,10 @@ def moved_files(
     return moved
 
 
+def _has_file(uri: str) -> bool:
+    return not re.search(NAMESAKE_SUFFIX, uri) and is_there(uri)
+
+
 def _keys_of(row: dict[str, Any], original: dict[str, Any]) -> Iterator[_Key]:
     """`original`: the row itself or, since a copy is not read whole, that of the video which it is a copy of."""
     size = row["size_bytes"]
@@ -156,7 +187,7 @@ def _keys_of(row: dict[str, Any], original: dict[str, Any]) -> Iterator[_Key]:
     if original["checksum"] is not None:
         yield "checksum", size, original["checksum"]
     elif original["source_id"] is not None:
-        yield "id", original["source_id"]
+        yield "id", video_id(original)
 
 
 def _read(files: list[Found], work: Survey, fps: float | None) -> Iterator[tuple[Found, list[_Key]]]:

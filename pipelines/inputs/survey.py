@@ -17,6 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.job_inputs import JobInputs
+from curation.dataset.video_identity import NAMESAKE_SUFFIX
 from curation.fetch.pace import Pace
 from curation.fetch.passwords import Passwords
 from curation.fetch.store_urls import ALIAS_PATTERN, BUCKET_PATTERN, spellings, unsigned
@@ -122,7 +123,8 @@ class Survey:
     def perhaps_moved(self) -> tuple[list[str], list[Found]]:
         """Uris of the dataset that the inputs no longer name, and sources that are new, as far as they share sizes."""
         old = "FROM done ANTI JOIN named USING (uri) WHERE size > 0"
-        new = "FROM pending ANTI JOIN done USING (uri) WHERE size > 0"
+        curated = f"FROM done WHERE reason IS DISTINCT FROM '{CHANGED}'"
+        new = f"FROM pending ANTI JOIN ({curated}) USING (uri) WHERE size > 0"
         uris = self._rows(f"SELECT uri {old} AND size IN (SELECT size {new}) ORDER BY uri")
         files = self._rows(f"SELECT uri, size, version {new} AND size IN (SELECT size {old}) ORDER BY uri")
         return [_text(uri) for (uri,) in uris], [Found(_text(uri), size, None, version) for uri, size, version in files]
@@ -179,9 +181,15 @@ class Survey:
         """
         return [uri for (uri,) in self._con.cursor().execute(sql, [f"::{start}"]).fetchall()]
 
-    def copies_of(self, uris: list[str]) -> list[str]:
-        """The sources of the inputs that the dataset knows as copies of these."""
-        sql = "SELECT uri FROM done SEMI JOIN named USING (uri) WHERE duplicate_of IN (SELECT unnest(?::VARCHAR[]))"
+    def displaced(self) -> list[str]:
+        """Uris of the videos whose path has got other content."""
+        sql = f"FROM done ANTI JOIN named USING (uri) WHERE regexp_matches(decode(uri), '{NAMESAKE_SUFFIX}')"
+        return [_text(uri) for (uri,) in self._rows(f"SELECT uri {sql}")]
+
+    def copies_of(self, uris: list[str], among: str = "named") -> list[str]:
+        """The sources of the inputs, or among those that are `done`, that the dataset knows as copies of these."""
+        copies = "SELECT uri FROM done WHERE duplicate_of IN (SELECT unnest(?::VARCHAR[]))"
+        sql = f"{copies} AND uri IN (SELECT uri FROM {among})"
         return [_text(uri) for (uri,) in self._con.execute(sql, [uris]).fetchall()]
 
     def stored_duplicates(self) -> dict[str, str]:

@@ -19,13 +19,14 @@ from curation.url_secrets import is_hidden, without_passwords, without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.inputs import read_job_inputs, write_job_inputs
 from pipelines.catalog.migrations.inputs import UNCOMPARED
+from pipelines.catalog.words.formatting import some_of
 from pipelines.errors import Refused
 from pipelines.export.kept import named_columns
 from pipelines.export.shards.keys import nameable
 from pipelines.inputs.columns import widest
 from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.found import Reading
-from pipelines.inputs.known_files import changed_files, moved_files
+from pipelines.inputs.known_files import changed_files, displaced_in, moved_files
 from pipelines.inputs.partition import hashes_secrets
 from pipelines.inputs.removed import hide_removed_passwords
 from pipelines.inputs.sources import absolute, find_described, find_duplicates, is_there
@@ -35,7 +36,7 @@ from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import stored_job
 from pipelines.spec.earlier_job import earlier_dataset
 from pipelines.store.commit import replace_sources
-from pipelines.store.input_changes import rename_sources, update_clips
+from pipelines.store.input_changes import delete_sources, rename_sources, update_clips
 
 _QUIET_S = 3.0
 _NO_PASSWORD = "a dataset stores no password, and this account has not given that one"
@@ -125,7 +126,7 @@ def _for_partition(spec: Spec, is_empty: bool) -> Spec:
 
 
 def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Progress], None]) -> Survey:
-    """What this run has to do. Sources whose content or spans have changed leave the dataset to be curated again.
+    """What this run has to do. Sources whose spans have changed leave the dataset to be curated again.
 
     Raises:
         NoRoom: see there.
@@ -141,21 +142,7 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
     known_folders = tuple(filter(is_absolute, earlier.folders))  # a relative one is a guess, which this job replaces
     write_job_inputs(dataset.storage, JobInputs(known_folders, earlier.columns) | named.job_inputs)
     hide_removed_passwords(dataset.storage)
-    work = survey(named, dataset, spec.input.retry_failed)
-    if hidden := work.stored_with_passwords():
-        rename_sources(dataset, hidden)
-        work = survey(named, dataset, spec.input.retry_failed)
-    if moved := moved_files(work, dataset, spec.input.fps, compared):
-        rename_sources(dataset, moved)
-        named.remarks.append(
-            f"{plural(len(moved), 'video was', 'videos were')} renamed or moved; they keep their clips"
-        )
-        work = survey(named, dataset, spec.input.retry_failed)
-    changed, remarks = changed_files(work, dataset, spec.input.fps, compared)
-    named.remarks += remarks
-    if changed:
-        replace_sources(dataset, changed)
-        work = survey(named, dataset, spec.input.retry_failed)
+    work = _follow_files(spec, named, dataset, compared)
     duplicates = _duplicates(work) if work.pending else {}
     known = work.stored_duplicates() | duplicates
     named.remarks += named.parts.borrow(known)
@@ -168,6 +155,40 @@ def pending_work(spec: Spec, named: Named, dataset: Dataset, show: Callable[[Pro
         named.remarks += named.parts.borrow({copy: first for copy, first in duplicates.items() if copy not in known})
     dataset.storage.remove(UNCOMPARED)
     work.duplicates = duplicates
+    return work
+
+
+def _follow_files(spec: Spec, named: Named, dataset: Dataset, show: Callable[[int, int], None]) -> Survey:
+    """Give each video of the dataset the path that its content has now."""
+    surveyed = partial(survey, named, dataset, spec.input.retry_failed)
+    work = surveyed()
+    if hidden := work.stored_with_passwords():
+        rename_sources(dataset, hidden)
+        work = surveyed()
+    if signed := work.signed_again():
+        rename_sources(dataset, signed)
+        work = surveyed()
+    rows, displaced = changed_files(work, dataset, spec.input.fps, show)
+    if rows:
+        replace_sources(dataset, rows)
+    if displaced:
+        rename_sources(dataset, displaced, displaced=True)
+    if rows or displaced:
+        work = surveyed()
+    if moved := moved_files(work, dataset, spec.input.fps, show):
+        rename_sources(dataset, moved)
+        work = surveyed()
+    if renamed := len(signed) + len(moved):
+        named.remarks.append(f"{plural(renamed, 'video was', 'videos were')} renamed or moved; they keep their clips")
+    if replaced := displaced_in(work, spec.input.replace):
+        delete_sources(dataset, [*replaced, *work.copies_of(replaced, among="done")])
+        named.remarks.append(f"--replace: deleted the clips of {plural(len(replaced), 'earlier video')}")
+        work = surveyed()
+    if staying := {each.uri for each in displaced.values()}.difference(moved, replaced):
+        named.remarks.append(
+            f"{plural(len(staying), 'path has', 'paths have')} another video now. The earlier ones keep their clips, "
+            f"as {some_of(sorted(staying))}; to delete these, run the job with --replace FILE_OR_FOLDER"
+        )
     return work
 
 

@@ -9,7 +9,7 @@ from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 from pipelines.catalog.tables.files import is_written_by_job
 from pipelines.catalog.transaction import transaction
 from pipelines.errors import JobFailed
-from pipelines.export.shards.write import export
+from pipelines.export.shards.write import NothingToExport, export
 from pipelines.inputs.downloaded import opt_out_warnings
 from pipelines.job.curate import Curation
 from pipelines.job.job_rules import Gaps, SavedChanges, find_gaps, record_left_out, without_gaps
@@ -94,17 +94,20 @@ def write_shards(job: Job) -> None:
         return
     job.tell("writing shards")
     quality = None if shards.quality == "auto" else shards.quality
-    made = export(
-        job.dataset,
-        name,
-        shard_bytes=shards.size,
-        shard_clips=shards.clips,
-        layout=shards.layout,
-        header_crop=None if shards.header_crop == "auto" else shards.header_crop == "on",
-        quality=quality,
-        columns=shards.columns,
-        wait=True,
-    )
+    try:
+        made = export(
+            job.dataset,
+            name,
+            shard_bytes=shards.size,
+            shard_clips=shards.clips,
+            layout=shards.layout,
+            header_crop=None if shards.header_crop == "auto" else shards.header_crop == "on",
+            quality=quality,
+            columns=shards.columns,
+            wait=True,
+        )
+    except NothingToExport as error:
+        made = {"warnings": [str(error)]}
     job.progress.warnings += made.get("warnings", [])
 
 

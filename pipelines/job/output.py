@@ -28,7 +28,7 @@ from pipelines.errors import Refused
 from pipelines.job.lowered_minimum import note_lowered
 from pipelines.job.status.live import NAME as LIVE
 from pipelines.spec import Spec, SpecError, parse_spec
-from pipelines.spec.changes import roles_turned_off
+from pipelines.spec.changes import roles_turned_off, write_job
 from pipelines.spec.former_models import with_text_detector
 from pipelines.spec.presets import store_preset
 
@@ -64,7 +64,7 @@ def opened_output(spec: Spec, add: bool = False) -> Iterator[Dataset]:
             with as_listed():
                 _check_folder(dataset.storage)
             lock.enter_context(job_transaction(dataset, resumes=[JOB]))
-            _store_job(with_text_detector(spec).with_input(retry_failed=False), dataset, add)
+            _store_job(with_text_detector(spec).with_input(retry_failed=False, replace=[]), dataset, add)
         except ValueError as error:
             raise Refused(f"{spec.output}/job.yaml is not YAML ({error})") from None
         except OSError as error:
@@ -93,7 +93,7 @@ def _store_job(spec: Spec, dataset: Dataset, add: bool) -> None:
     if former and spec.clips.min < former.clips.min:
         note_lowered(storage, former.clips.min, spec.clips.min)
     remember_spec(spec.model_dump(mode="json"))
-    storage.write("job.yaml", spec.with_decision(preset=spec.decision.preset_name).as_yaml().encode())
+    write_job(storage, spec.with_decision(preset=spec.decision.preset_name))
     store_preset(storage, spec)
 
 

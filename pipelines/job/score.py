@@ -29,6 +29,7 @@ from pipelines.job.preflight import check_weights
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job, Show, Step
 from pipelines.spec import Spec
+from pipelines.spec.changes import write_job
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
 from pipelines.store.unscored import Only, Unscored
 
@@ -91,7 +92,7 @@ def run_scoring(
                 if (mismatched := mismatched_transcripts(spec, dataset, crop_limit, only)) and mismatched.parts:
                     score_clips(spec, dataset, mismatched, place, progress, show)
                     after_scores(catalog)
-                dataset.storage.write("job.yaml", asked.as_yaml().encode())
+                write_job(dataset.storage, asked)
                 job = Job(spec, dataset, progress, show)
                 for step in closing_steps:
                     step(job)

@@ -36,7 +36,7 @@ from pipelines.search import examples
 from pipelines.search.concept_columns import check_names, drop_concept, update_concepts
 from pipelines.search.find import is_clip_id, read_picture
 from pipelines.spec import Spec, SpecError, parse_spec
-from pipelines.spec.changes import resolve
+from pipelines.spec.changes import resolve, write_job
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
 
 Example = str | os.PathLike[str]
@@ -117,7 +117,7 @@ def define(dataset: Dataset, name: str, given: Definition) -> None:
                 raise DatasetError("; ".join(unavailable))
         if earlier and earlier.ask != concept.ask:  # clips that are not asked again must not keep the old answer
             drop_concept(dataset, name)
-        dataset.storage.write("job.yaml", spec.as_yaml().encode())
+        write_job(dataset.storage, spec)
         examples.set_answers(Edits(dataset), name, given.clips)
         for frame, answer in given.images:
             examples.set_image_answer(dataset, name, frame, answer)
@@ -174,7 +174,7 @@ def delete(dataset: Dataset, name: str) -> None:
         examples.set_answers(edits, name, dict.fromkeys(examples.answers(edits, name)))
         discard(dataset, CONCEPT + name)
         dataset.storage.remove_tree(f"concepts/{name}")
-        dataset.storage.write("job.yaml", spec.as_yaml().encode())
+        write_job(dataset.storage, spec)
 
 
 @contextmanager

@@ -9,6 +9,7 @@ from typing import Any
 from curation import data_files
 from curation.dataset.parts import NAME as PARTS
 from curation.fetch.location import local_path
+from curation.fetch.passwords import remember_spec
 from curation.rules.rules import RULE_KEYS
 from curation.storage.storage import Storage
 from curation.weights.registry import Choice
@@ -51,6 +52,14 @@ def stored_job(dataset: str) -> dict[str, Any]:
     if not isinstance(data, dict):
         raise SpecError(f"{where}: is not a job spec")
     return data
+
+
+def write_job(storage: Storage, spec: Spec) -> None:
+    """Write a dataset's `job.yaml`. It has passwords only while it is the one place that can keep an earlier job's."""
+    is_only_copy = False
+    with suppress(SpecError):
+        is_only_copy = not remember_spec(stored_job(storage.root), replaces=False)
+    storage.write("job.yaml", spec.as_yaml(passwords=is_only_copy).encode())
 
 
 def resolve(dataset: str, changes: tuple[str, ...]) -> Spec:

@@ -80,8 +80,11 @@ class Input(_Section):
     """`3/100`: curate only partition 3 of 100 of the inputs (`--partition`). `clipmill merge` joins the partitions."""
     retry_failed: bool = False
     """Try every video that has failed again, whatever the reason (`--retry-failed`). It holds for one run only."""
+    replace: list[Annotated[str, Field(min_length=1)]] = []
+    """Files or folders whose new content replaces the videos that were there before (`--replace`). It holds for one run
+    only."""
 
-    @field_validator("uris", mode="before")
+    @field_validator("uris", "replace", mode="before")
     @classmethod
     def _one_or_many(cls, value: Any) -> Any:
         return [value] if isinstance(value, str) else value

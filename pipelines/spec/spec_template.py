@@ -23,6 +23,7 @@ input:
                           # auto: the dataset's, and skip for a new one
   partition: null         # e.g. 3/100: curate only this fraction of the inputs; `clipmill merge` joins the partitions
   retry_failed: false     # try every video that has failed again, whatever the reason; holds for one run only
+  replace: []             # files or folders whose new content replaces their earlier videos; holds for one run only
 output: clipmill-out      # folder or URL of the dataset
 
 cuts:

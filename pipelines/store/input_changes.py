@@ -19,11 +19,13 @@ from curation.fetch.opt_out import COLUMN as OPT_OUT
 from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import columns_of
 from curation.url_secrets import without_passwords
+from pipelines import hooks
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.tables.change import Change, Complete, FileContents, new_values, unchanged
 from pipelines.catalog.tables.read import read_batches
 from pipelines.catalog.tables.spill import insert, spilling
 from pipelines.inputs.found import Changed, Found
+from pipelines.inputs.known_files import changed_row
 from pipelines.store.commit import Committer, compact, compact_sources, duplicate_row
 from pipelines.store.dependents import differing, without_outdated
 from pipelines.store.missing_scores import written_columns
@@ -188,8 +190,13 @@ def _with_column(clips: pa.Table, name: str, column: pa.ChunkedArray) -> pa.Tabl
 # Give sources of a dataset new names. Their clips keep their ids, and with these all edits and decisions.
 
 
-def rename_sources(dataset: Dataset, moved: Mapping[str, Found]) -> None:
-    """`moved`: the new file by the old uri. The clips come first: until `sources/` follows, a next run starts over."""
+def rename_sources(dataset: Dataset, moved: Mapping[str, Found], *, displaced: bool = False) -> None:
+    """The clips come first: until `sources/` follows, a next run starts over.
+
+    Args:
+        moved: the new file by the old uri.
+        displaced: the old uris have other content now, which is to be curated.
+    """
     old = pa.array(moved, pa.string())
     new = pa.array([each.uri for each in moved.values()], pa.string())
     is_affected = pc.field("source_uri").isin(old) | pc.field("duplicate_of").isin(old)
@@ -212,10 +219,18 @@ def rename_sources(dataset: Dataset, moved: Mapping[str, Found]) -> None:
             message = row["message"] and without_passwords(row["message"].replace(uri, file.uri))
             row |= {"source_uri": file.uri, "file_version": file.version, "message": message}
         committer.add(row)
-        if uri in moved:  # should the job be killed before this row is deleted, the video still counts once
+        if uri in moved and displaced:
+            committer.add(changed_row(uri))
+        elif uri in moved:  # should the job be killed before this row is deleted, the video still counts once
             committer.add(duplicate_row(uri, row["source_uri"], None))
     committer.flush()
-    compact_sources(dataset, without=old)
+    compact_sources(dataset, without=None if displaced else old)
+
+
+def delete_sources(dataset: Dataset, uris: Sequence[str]) -> None:
+    """Delete these videos' rows and clips. Unlike a takedown, this changes no export and lets them come back."""
+    hooks.call("before_replacing", dataset, dataset.sources(uris).filter(pc.field("status") == "ok").to_pylist(), False)
+    compact(dataset, without=pa.array(uris, pa.string()))
 
 
 def _renamed(old: pa.Array, new: pa.Array, clips: pa.Table) -> pa.Table:

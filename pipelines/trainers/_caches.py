@@ -23,6 +23,7 @@ _NAMED = re.compile(rf"(?:cache|\.precomputed|{BUCKET}/_\w+_cache)/(?:.*/)?(?P<s
 _BESIDE = re.compile(rf"{BUCKET}/(?P<stem>[^/_.]+)[^/]*\.(?:npz|safetensors)")
 _HASHED = re.compile(r"cache/(?!text/).*/(?P<hash>[0-9a-f]{64})\.[^/]*")
 _LISTING = re.compile(rf"{BUCKET}/aspect_ratio_bucket_[^/]*\.json")
+_LATENTS = re.compile(r".*(?:/(?:\w*latents|_latent_cache)/.*|_\d+x\d+(?:_[^/_]+)?\.(?:npz|safetensors))")
 _PACKED = re.compile(rf"(?P<bucket>{BUCKET})/cache/.*")
 
 
@@ -36,6 +37,11 @@ def cached_stem(path: str) -> str:
     """Return the stem of the video that a cached file is named after, or "" for any other file."""
     match = _NAMED.fullmatch(path) or _BESIDE.fullmatch(path)
     return match["stem"] if match else ""
+
+
+def is_latents(path: str) -> bool:
+    """Return whether a cached file is known to hold only frames or audio, so that it fits any caption."""
+    return bool(_LATENTS.fullmatch(path))
 
 
 def unnamed_caches(trainer: str, paths: Sequence[str], leaving: Collection[str]) -> list[str]:

@@ -20,6 +20,8 @@ LEAVING = "leaving"
 """Marks a file in the record that the export is about to remove, so that it never counts as deleted by a person."""
 TRIMMED = "trimmed"
 """In a file's record, how many frames were trimmed off the start of its clip. Its name counts from there."""
+NEXT_CAPTION = "next_caption"
+"""In a file's record, the mark of a caption that the export is about to write, so that it never counts as an edit."""
 _BUCKET = re.compile(r"\d+x\d+x\d+")
 
 
@@ -51,6 +53,14 @@ def trimmed_frames(clip: Planned, model: Model | None) -> int:
 def mark(text: str) -> str:
     """What the record keeps of a text that the export wrote."""
     return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def settle_captions(out: Destination, files: Mapping[str, dict[str, str]]) -> None:
+    """Record the captions that an interrupted export has written."""
+    announced = {name: file.pop(NEXT_CAPTION) for name, file in files.items() if NEXT_CAPTION in file}
+    for name, text in out.captions(list(announced)).items():
+        if mark(text.strip()) == announced[name]:
+            files[name]["caption"] = announced[name]
 
 
 def remove_byte_order_marks(out: Destination, files: Files) -> None:

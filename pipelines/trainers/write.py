@@ -17,6 +17,7 @@ import json
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
+from itertools import compress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -36,14 +37,16 @@ from pipelines.catalog.outputs import RemovalWatch
 from pipelines.catalog.tables.media import stored_media
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.export.limits import rendering_limits
-from pipelines.trainers._caches import cached_stem, listings, unnamed_caches, written_files
+from pipelines.trainers._caches import cached_stem, is_latents, listings, unnamed_caches, written_files
 from pipelines.trainers._destination import Destination
 from pipelines.trainers._folder_edits import (
     LEAVING,
+    NEXT_CAPTION,
     TRIMMED,
     inherited_captions,
     mark,
     remove_byte_order_marks,
+    settle_captions,
     trimmed_frames,
     unused_captions,
 )
@@ -110,6 +113,8 @@ class Written:
     """Edited captions of removed files that no new file took over. They stay under these names."""
     captions_restored: int = 0
     """Captions that were deleted without their videos, and are written again."""
+    caches_deleted: int = 0
+    """Files that the trainer had cached of removed videos, or of captions that have changed."""
 
 
 class FinalCaption(NamedTuple):
@@ -148,6 +153,7 @@ def open_folder(folder: Path | str, trainer: Trainer, model: str | None) -> Reco
     if (there.trainer, there.model) != (trainer.name, model):
         was = f"{there.trainer}, {there.model or 'clips as cut'}"
         raise DatasetError(f"{folder} holds an export for {was}: give this one another folder")
+    settle_captions(out, there.files)
     return Record(**migrated_folder(vars(there)))
 
 
@@ -235,18 +241,25 @@ def _write(
         watch.check_at_intervals()
     texts, done.uncaptioned = pieces.composed(record.files)
 
-    def caption(name: str) -> bool:
-        if name in inherited and out.text(f"{name}.txt") is None:
-            out.put(f"{name}.txt", inherited[name])
-            record.files[name]["caption"] = ""  # the mark of no text: it is not ours
-        return _write_caption(out, name, texts[name], record.files[name])
+    def is_outdated(name: str) -> bool:
+        there, file = out.text(f"{name}.txt"), record.files[name]
+        if there is None and name in inherited:
+            out.put(f"{name}.txt", there := inherited[name])
+            file["caption"] = ""  # the mark of no text: it is not ours
+        if there is not None and _is_edited(there, texts[name], file):
+            edited.add(name)
+            return False
+        return there is None or there.strip() != texts[name] or file.get("caption") != mark(texts[name])
 
     done.there, done.written = len(here), len(present - here)
     done.captions_restored = sum("caption" in record.files[name] and out.text(f"{name}.txt") is None for name in here)
-    done.captions_kept = out.storage.each(caption, present).count(False)
-    unchanged = {name for name in here if before.get(name, {}).get("caption") == record.files[name].get("caption")}
-    _delete_cached(out, trainer, leaving | plan.deleted.keys(), present - unchanged)
-    _save(out, record)
+    edited = set[str]()
+    outdated = list(compress(present, out.storage.each(is_outdated, present)))
+    done.captions_kept = len(edited)
+    recaptioned = {name for name in outdated if record.files[name].get("caption") != mark(texts[name])}
+    # The caches go first: after an interruption, nothing would say that they are of other captions.
+    done.caches_deleted = _delete_cached(out, trainer, leaving | plan.deleted.keys(), present - here, recaptioned)
+    _write_captions(out, record, {name: texts[name] for name in outdated})
     in_use = {(clip_id_of(name), text) for name, text in out.captions(sorted(present)).items()}
     done.removed = len(leaving.intersection(out.clips({name.partition("/")[0] for name in leaving})))
     for name in sorted(leaving):
@@ -318,15 +331,13 @@ def _write_clip(
     return None
 
 
-def _write_caption(out: Destination, name: str, caption: str, file: dict[str, str]) -> bool:
-    """Write a caption unless a person has changed it. Returns whether it is ours."""
-    there = out.text(f"{name}.txt")
-    if there is not None and _is_edited(there, caption, file):
-        return False
-    if there is None or file.get("caption") != mark(caption):
-        out.put(f"{name}.txt", caption)
-        file["caption"] = mark(caption)
-    return True
+def _write_captions(out: Destination, record: Record, texts: Mapping[str, str]) -> None:
+    for name, text in texts.items():
+        record.files[name][NEXT_CAPTION] = mark(text)
+    _save(out, record)
+    out.storage.each(lambda name: out.put(f"{name}.txt", texts[name]), texts)
+    for name in texts:
+        record.files[name]["caption"] = record.files[name].pop(NEXT_CAPTION)
 
 
 def _is_edited(there: str, caption: str, file: Mapping[str, str]) -> bool:
@@ -343,14 +354,23 @@ def _remove(out: Destination, name: str, file: Mapping[str, str], in_use: set[tu
         out.remove(f"{name}.txt")
 
 
-def _delete_cached(out: Destination, trainer: Trainer, leaving: set[str], changed: set[str]) -> None:
-    """Delete what a trainer has encoded of these files. musubi-tuner and LTX train on their caches alone."""
-    stems = {name.partition("/")[2] for name in leaving | changed}
-    paths = written_files(out.storage) if stems else []
-    named = [path for path in paths if cached_stem(path) in stems]
+def _delete_cached(out: Destination, trainer: Trainer, leaving: set[str], new: set[str], recaptioned: set[str]) -> int:
+    """Delete what a trainer has encoded of these files, and count that. A `recaptioned` video keeps its latents.
+
+    musubi-tuner and LTX train on their caches alone.
+    """
+    videos = {name.partition("/")[2] for name in leaving | new}
+    captions = {name.partition("/")[2] for name in recaptioned}
+    paths = written_files(out.storage) if videos or captions else []
     with_videos = leaving.intersection(path.removesuffix(".mp4") for path in paths)
-    for path in [*unnamed_caches(trainer.name, paths, with_videos), *listings(paths), *named]:
+    outdated = {*unnamed_caches(trainer.name, paths, with_videos), *listings(paths)}
+    for path in paths:
+        stem = cached_stem(path)
+        if stem in videos or (stem in captions and not is_latents(path)):
+            outdated.add(path)
+    for path in sorted(outdated):
         out.remove(path)
+    return len(outdated)
 
 
 def _configure(out: Destination, record: Record, trainer: Trainer, plan: ExportPlan, done: Written) -> None:

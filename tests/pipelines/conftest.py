@@ -149,3 +149,12 @@ def s3(s3_faults: Faults) -> Any:
     fs = fsspec.filesystem("s3")
     fs.mkdir("films")
     return fs
+
+
+@pytest.fixture
+def parts_read_in_place():
+    """See `parts_in_place`."""
+    from tests.pipelines.parts_in_place import parts_in_place
+
+    with parts_in_place():
+        yield

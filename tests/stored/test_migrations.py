@@ -128,7 +128,7 @@ def test_a_full_disk_or_a_damaged_record_puts_the_migration_off(old, monkeypatch
     backup = old.read("partition.json")
     old.write("partition.json", b"[")
     write_nothing(old)
-    assert (stored_format(old), old.exists(".preset.json")) == (1, True), "the other steps have run"
+    assert (stored_format(old), old.exists(".preset.json")) == (2, True), "the other steps have run"
     old.write("partition.json", backup)
     write_nothing(old)
     assert json.loads(old.read("partition.json"))["hashes_secrets"]

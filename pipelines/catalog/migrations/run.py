@@ -53,22 +53,29 @@ def migrate(storage: Storage) -> None:
 
     A damaged record must not stop a takedown. Its reader names the damage, and the next transaction tries again.
     """
-    is_complete = True
-    for step in _pending(storage):
+    before = stored_format(storage)
+    reached = max(STEPS)
+    for number, step in STEPS.items():
+        if number <= before:
+            continue
         stored = _read(storage, step.file)
         try:
             migrated = _apply(step, storage, stored)
         except DamagedRecord:
-            migrated, is_complete = stored, False
+            migrated, reached = stored, min(reached, number - 1)
         if migrated is not None and migrated != stored:
             storage.write(step.file, migrated)
-    if is_complete:
-        note_newest_format(storage)
+    if reached > before:
+        _note_format(storage, reached)
 
 
 def note_newest_format(storage: Storage) -> None:
     """Record that a dataset needs no step."""
-    storage.write(FORMAT_FILE, json.dumps({"format": max(STEPS)}).encode())
+    _note_format(storage, max(STEPS))
+
+
+def _note_format(storage: Storage, number: int) -> None:
+    storage.write(FORMAT_FILE, json.dumps({"format": number}).encode())
 
 
 def _pending(storage: Storage) -> list[Step]:

@@ -116,7 +116,8 @@ def _refused_by_older_versions(job: Record, _: Dataset) -> Record | None:
 
 def _job_without_passwords(job: Record, _: Dataset) -> Record | None:
     """Up to 0.11, the inputs had their passwords. These move to the user's folder, or the job would lose them."""
-    remember_spec(job, replaces=False)
+    if not remember_spec(job, replaces=False):
+        raise ValueError("the user's folder cannot keep its passwords")  # so the next transaction tries again
     hidden = hidden_in_spec(job)
     return None if hidden == job else hidden
 

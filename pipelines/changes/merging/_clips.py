@@ -166,12 +166,10 @@ class StagedClips:
     scored: dict[str, dict[str, set[int]]] = field(default_factory=dict)
 
 
-def stage_clips(
-    members: Sequence[Member], merged: Dataset, sources: MergedSources, copied: bool, show: Show
-) -> StagedClips:
-    """`copied`: the merged dataset has its own media. Raises Refused."""
+def stage_clips(members: Sequence[Member], merged: Dataset, sources: MergedSources, show: Show) -> StagedClips:
+    """Raises Refused."""
     models = [member.part.models for member in members]
-    combiner = Combiner(common_schema(members, merged), models, copied, columns_joined_here(merged))
+    combiner = Combiner(common_schema(members, merged), models, columns_joined_here(merged))
     shuffle, stored = _Shuffle(members, merged, sources, combiner, show), merged.part_files("clips")
     if sources.keeps_all() and (found := additions(members, merged, combiner.schema)):
         old, new = found

@@ -72,13 +72,11 @@ class Combiner:
 
     Attributes:
         former_models: of each member, by column, its models at the last merge.
-        copied: the merged dataset has its own media.
         own_columns: those that were joined in the merged dataset, whose values there stay.
     """
 
     schema: pa.Schema
     former_models: Sequence[Mapping[str, Sequence[str]]]
-    copied: bool
     own_columns: Collection[str]
 
     def widened(self, table: pa.Table) -> pa.Table:
@@ -99,10 +97,10 @@ class Combiner:
         """The chosen rows, with what only `copies` in other parts have, and what the `earlier` merged dataset got."""
         for name in NEAR_COLUMNS:  # a part knows only of its own clips
             clips = replaced(clips, name, pa.nulls(len(clips), clips.field(name).type))
+        is_pruned = _true(pc.equal(clips["media_file"], PRUNED))
         if len(copies):
             copies = _aligned(copies, clips)
             clips = self._with_gaps_filled(clips, copies)
-            is_pruned = _true(pc.equal(clips["media_file"], PRUNED))
             clips = _taken(clips, copies, _LOCATION, is_pruned & _valid(copies, "media_file"))
         if len(earlier):
             earlier = _aligned(earlier, clips)
@@ -114,7 +112,8 @@ class Combiner:
             clips = _taken(clips, earlier, ["gate"], ~_valid(clips, "gate"))
             clips = _taken(clips, earlier, NEAR_COLUMNS, _valid(earlier, "clip_id"))
             is_own = _true(pc.invert(pc.match_substring(earlier["media_file"], "/")))
-            clips = _taken(clips, earlier, _LOCATION, is_own & self.copied)
+            came_pruned = is_pruned & _true(pc.equal(earlier["media_file"], PRUNED))  # another part may have it now
+            clips = _taken(clips, earlier, _LOCATION, is_own & ~came_pruned)
         return clips
 
     def _fields(self, column: str) -> list[str]:

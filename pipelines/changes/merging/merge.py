@@ -1,6 +1,6 @@
-"""Join datasets into one, which has its own tables and leaves the media where it is.
+"""Join datasets into one, which has its own tables and media.
 
-    checks -> removals -> sources, clips -> [commit] -> deduplication, [copy] -> choices -> decisions, [shards], report
+    checks -> removals -> sources, clips -> [commit] -> deduplication, media -> choices -> decisions, [shards], report
 
 The parts only get a note that the merged dataset depends on them. The tables are replaced in one step, and all later
 steps can be repeated, so a merge can be killed at any time and is finished by the same command.
@@ -39,7 +39,8 @@ from pipelines.changes.merging._choices import PartChoices, PartRules
 from pipelines.changes.merging._clips import StagedClips, stage_clips
 from pipelines.changes.merging._members import Member, open_members, reading
 from pipelines.changes.merging._sources import MergedSources
-from pipelines.changes.own_media import copying_media
+from pipelines.changes.own_media import owning_media
+from pipelines.changes.removal.parts import uses_parts
 from pipelines.changes.removal.remove import remove_only_here
 from pipelines.errors import Refused
 from pipelines.inputs.removed import NAME as REMOVED
@@ -241,7 +242,9 @@ def _chosen_sources(run: _Run) -> MergedSources:
     sources = MergedSources(members, dataset, removed)
     keys = {member.part.key for member in members}
     if (gone := [part.uri for part in before.parts if part.key not in keys]) and (lost := len(sources.lost_ids())):
-        way_out = f"merge {dataset} and the other parts into a new folder" if before.copied else "start a new folder"
+        way_out = f"merge {dataset} and the other parts into a new folder"
+        if uses_parts(dataset):
+            way_out = "start a new folder"
         raise Refused(
             f"{some_of(gone)}: not found, and {plural(lost, 'video')} of {dataset} are in no other part; "
             f"if it has moved, name its new place; else {way_out}"
@@ -262,7 +265,7 @@ def _write_tables(
     members, dataset, storage = run.members, run.dataset, run.dataset.storage
     copied = run.before.copied or run.options.copy
     try:
-        staged = stage_clips(members, dataset, sources, copied, run.count)
+        staged = stage_clips(members, dataset, sources, run.count)
         source_files = sources.stage(dataset)
         for member, files, expected in zip(members, staged.files, sources.clips, strict=True):
             rows = sum(file.rows for file in files.values())
@@ -339,8 +342,7 @@ def _check_models(members: Sequence[Member], staged: StagedClips, spec: Spec, ma
 def _compact(run: _Run, spec: Spec, copy: bool) -> None:
     run.step("deduplicating")
     change = Change.of(near_duplicates_of(spec, run.dataset, show=run.count))
-    if copy:
-        change = change.then(copying_media(run.dataset))
+    run.step("copying media")
+    change = change.then(owning_media(run.dataset, copy, partial(run.count, "copying media")))
     run.step("compacting")
-    show = partial(run.count, "copying media" if copy else "compacting")
-    compact(run.dataset, change, joins_files=True, show=show)
+    compact(run.dataset, change, joins_files=True, show=partial(run.count, "compacting"))

@@ -14,10 +14,9 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.parts import NAME as PARTS
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
-from curation.dataset.video_identity import video_ids
+from curation.dataset.video_identity import NAMESAKE_SUFFIX, video_ids
 from curation.fetch.member import member_of
 from curation.fetch.store_urls import last_segment, names_signed_url, spellings, unsigned
 from curation.storage.store_cache import as_listed
@@ -97,6 +96,11 @@ class Tables:
         expression = re.sub(r"([\\%_])", r"\\\1", pattern).replace("*", "%").replace("?", "_")
         return self._sources(f"source_uri LIKE {_ASKED} ESCAPE '\\'", [f"%{expression}%"])
 
+    def namesakes(self, uris: Iterable[str]) -> set[str]:
+        """The uris that are one of these with an id appended."""
+        found = self._sources(f"regexp_replace(source_uri, '{NAMESAKE_SUFFIX}', '') IN {_ASKED}", uris)
+        return {row.source_uri for row in found}
+
     def clips(self, column: str, values: Iterable[str | None]) -> pa.Table:
         """Those with one of these values."""
         return self._query(f"FROM clips WHERE {column} IN {_ASKED} ORDER BY clip_id", values)
@@ -153,7 +157,7 @@ class Deletion:
         parts: of `remove` from a merged dataset, by part, how many clips are deleted there; -1 if it was not found.
         merged: by dataset that was merged from this one, how many clips `remove` deletes there, or `prune` spares for
             it; -1 if it was not found.
-        namesakes: of `remove`, URIs of other videos that had the same path before a merge. They stay.
+        namesakes: of `remove`, URIs of other videos that have had the same path. They stay.
         deleted, remaining: of `remove`, each `place` that holds something of the videos, and `what` that is.
     """
 
@@ -230,9 +234,7 @@ def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
     done = not (seconds or deleted or tables.sources("source_uri", uris))
     deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, similar, done)
     deletion = replace(deletion, deleted=deleted, remaining=remaining)
-    if dataset.storage.exists(PARTS):
-        namesakes = {row.source_uri for uri in uris for row in tables.containing(f"{uri}#")} - uris
-        deletion = replace(deletion, namesakes=tuple(sorted(namesakes)))
+    deletion = replace(deletion, namesakes=tuple(sorted(tables.namesakes(uris) - uris)))
     strays = with_strays(dataset.storage, tables.bytes_by_tar(), seconds)
     media = {*pc.unique(theirs["media_file"].drop_null()).to_pylist(), *strays}
     return Removal(videos, seconds, sorted(media), deletion)

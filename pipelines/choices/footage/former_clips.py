@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.segment import parquet_bytes
-from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
+from curation.dataset.video_identity import NAMESAKE_SUFFIX, VIDEO_COLUMNS, video_ids
 from pipelines.catalog.dataset import Dataset
 
 _FOLDER = "edits/former"
@@ -31,7 +31,8 @@ def remember_clips(dataset: Dataset, source_ids: Collection[str]) -> None:
 def former_clips(dataset: Dataset, videos: Collection[str], uris: Collection[str]) -> pa.Table:
     """Return `clip_id`, `video` and `source_uri` of the former clips of these videos, or of these paths."""
     is_wanted = pc.field("video").isin(pa.array(videos, pa.string()))
-    is_wanted |= pc.field("source_uri").isin(pa.array(uris, pa.string()))
+    is_wanted |= pc.field("source_uri").isin(paths := pa.array(uris, pa.string()))
+    is_wanted |= pc.replace_substring_regex(pc.field("source_uri"), NAMESAKE_SUFFIX, "").isin(paths)
     return pa.concat_tables([_ROWS.empty_table(), *(table.filter(is_wanted) for _, table in _files(dataset))])
 
 

@@ -58,7 +58,7 @@ from curation.rules.sampling_rules import SPLIT
 from curation.storage.attempts import TASKS, revoke_runs
 from curation.storage.storage import Storage
 from curation.storage.store_cache import afresh, as_listed, forget_listings
-from pipelines.catalog.dataset import Dataset, check_is_dataset
+from pipelines.catalog.dataset import Dataset, DatasetError, check_is_dataset
 from pipelines.catalog.decisions.files import check_name, read_decision
 from pipelines.catalog.outputs import as_owner_of_export, removals
 from pipelines.catalog.transaction import open_for_reading
@@ -85,6 +85,10 @@ ERRORS: pa.Schema = pa.schema(
     metadata={"clipmill_schema": str(schema.VERSION)},
 )
 _OWN_FILES = (MARKER, KEYS, FORMAT, OF_SHARDS, OVERRIDE, *CARDS)
+
+
+class NothingToExport(DatasetError):
+    """The decision keeps no clip, so an export would only delete the earlier shards."""
 
 
 @dataclass(frozen=True)
@@ -135,6 +139,7 @@ def export(
 
     Raises:
         DatasetError: there is no such dataset or decision, or it is being exported.
+        NothingToExport: see there.
         OSError: the shards cannot be written; those already complete stay and are not written again.
     """
     where = dataset if isinstance(dataset, Dataset) else Dataset(dataset)
@@ -184,6 +189,10 @@ def _export(
     video = choose_format()
     folders = {split: folder_of(name, split) for split in plans.splits}
     versions, every_folder = Versions(storage, name), (top, *(f"{top}/{split}" for split in SPLITS))
+    if not total and any(file.endswith(".tar") for folder in every_folder for file in storage.list(folder)):
+        raise NothingToExport(
+            f"decision {name!r} keeps no clip, so its earlier shards stay in {storage.url(top)}; loosen its filters"
+        )
     # Mark the export as incomplete, and remove what an earlier one left.
     revoke_runs(storage, TASKS)  # a killed export can have left workers behind
     for folder in every_folder:

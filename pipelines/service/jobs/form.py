@@ -14,7 +14,8 @@ from pipelines.spec import json_schema, parse_spec
 from pipelines.spec.spec_template import sentences
 
 Kind = Literal["text", "number", "switch", "choice", "lines", "data"]
-_LEFT_OUT = ("version", "input.retry_failed", "resources.round")  # a new job has nothing to retry; round has no effect
+# A new job has nothing to retry or replace, and round has no effect.
+_LEFT_OUT = ("version", "input.retry_failed", "input.replace", "resources.round")
 _FIRST = {
     "input.uris": "Videos",
     "output": "Name",

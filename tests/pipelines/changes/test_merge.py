@@ -29,6 +29,7 @@ from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job, without_timings
 from tests.pipelines.job.kill_points import files, killed
+from tests.pipelines.parts_in_place import parts_in_place
 
 RULES = {"motion.coarse": {"drop_lowest": "30%"}, "copies": {"keep": "best"}}
 SHOTS = (
@@ -113,7 +114,7 @@ def test_merged_partitions_are_the_dataset_of_one_job(
         assert not merging().warnings
     assert (merged := outcome(root / "all")) == outcome(root / "one")
     assert merged["shards"]
-    assert bool(list(root.glob("all/media/*"))) == copy
+    assert not any("/" in name for name in Dataset(root / "all").clips()["media_file"].to_pylist())
 
 
 @pytest.fixture(scope="module")
@@ -123,12 +124,13 @@ def original(contents: list[bytes], tmp_path_factory: pytest.TempPathFactory) ->
     put(root / "videos", contents, [(0, 0), (1, 1), (2, 0), (2, 1)], 2)
     for number in range(2):
         curated(root / "videos", root / f"part-{number}", f"{number}/2")
-    merge([f"{root}/part-*"], f"{root}/all", Options(shards=True))
+    with parts_in_place():
+        merge([f"{root}/part-*"], f"{root}/all", Options(shards=True))
     return root
 
 
 @pytest.fixture
-def root(original: Path, tmp_path: Path) -> Path:
+def root(original: Path, tmp_path: Path, parts_read_in_place: None) -> Path:
     """A copy, whose merged dataset finds the parts beside it."""
     return Path(shutil.copytree(original, tmp_path / "moved"))
 

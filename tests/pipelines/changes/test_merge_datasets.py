@@ -1,5 +1,7 @@
 """`clipmill merge` of unrelated datasets: their scores, columns and manual work, and what is refused."""
 
+import errno
+import os
 import shutil
 import threading
 from collections.abc import Callable
@@ -24,9 +26,11 @@ from pipelines.choices.writes import write_set
 from pipelines.commands.main import main
 from pipelines.dashboard.common.files import routes
 from pipelines.dashboard.common.registry import Registry
+from pipelines.inputs.removed import Removed, add_removed
 from pipelines.job.output import locked, open_output
 from pipelines.store import commit
 from pipelines.store.commit import compact
+from pipelines.store.small_sources import copy_to_new_tar, with_new_locations
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import before_each_change, files
 from tests.synthetic import make_dataset
@@ -83,6 +87,57 @@ def rescore(of: Dataset, model: str | None) -> None:
 
 def models(of: Dataset) -> set[str]:
     return set(of.clips(["text_area_model"])["text_area_model"].to_pylist())
+
+
+def clip_bytes(of: Dataset) -> dict[str, bytes]:
+    return {clip.clip_id: clip.read_bytes() for clip in clipmill.open(str(of))}
+
+
+def refuse_links(monkeypatch: pytest.MonkeyPatch) -> None:
+    def link(*_: object) -> None:
+        raise OSError(errno.EXDEV, "another disk")
+
+    monkeypatch.setattr(os, "link", link)
+
+
+@pytest.mark.parametrize("where", ["one disk", "partitions", "two disks", "s3"])
+def test_a_merged_dataset_outlasts_its_parts(parts, tmp_path, where, monkeypatch, request):
+    expected, inodes = clip_bytes(parts[0]) | clip_bytes(parts[1]), set()
+    for part in parts:
+        inodes |= {path.stat().st_ino for path in part.storage.local("media").iterdir()}
+        if where == "partitions":
+            part.storage.write("partition.json", b"{}")
+    if where == "two disks":
+        refuse_links(monkeypatch)
+    top = "s3://films/outlasts" if where == "s3" else str(tmp_path)
+    for name in "ab" if where == "s3" else "":
+        request.getfixturevalue("s3").put(str(tmp_path / name), f"{top}/{name}", recursive=True)
+    for _ in range(2):
+        whole = merge([f"{top}/a", f"{top}/b"], f"{top}/all", Options()).dataset
+    own = {path.stat().st_ino for path in tmp_path.glob("all/media/*")}
+    assert (own == inodes) == (where in ("one disk", "partitions")), "hard links take no space"
+    for name in "ab":
+        Dataset(top).storage.remove_tree(name)
+    assert clip_bytes(whole) == expected
+
+
+def test_partitions_are_copied_only_when_asked(parts, monkeypatch):
+    parts[0].storage.write("partition.json", b"{}")
+    refuse_links(monkeypatch)
+    for copy, in_parts in ((False, CLIPS), (True, 0)):
+        whole, _ = merged(parts, copy=copy)
+        assert sum("/" in name for name in whole.clips()["media_file"].to_pylist()) == in_parts
+
+
+def test_a_tar_brings_no_removed_video_into_a_merged_dataset(parts):
+    a, b = parts
+    rows = a.clips().to_pylist()
+    copy_to_new_tar(a.storage, rows)
+    compact(a, lambda clips: with_new_locations(clips, rows))
+    add_removed(b.storage, [Removed(rows[0]["source_uri"], rows[0]["source_id"])])
+    whole, _ = merged(parts)
+    assert len(clip_bytes(whole)) == CLIPS + CLIPS // 2
+    assert not any(rows[0]["clip_id"].encode() in tar.read_bytes() for tar in whole.storage.local("media").iterdir())
 
 
 def test_edits_sets_and_manual_choices_carry_over_and_both_sides_can_go_on(parts: tuple[Dataset, Dataset]) -> None:
@@ -190,6 +245,7 @@ def test_columns_widen_or_are_refused_and_those_of_the_merged_dataset_stay(parts
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("parts_read_in_place")
 def test_a_part_that_has_moved_is_named_and_found_again(parts: tuple[Dataset, Dataset], tmp_path: Path) -> None:
     a, b = parts
     whole, _ = merged(parts)
@@ -206,6 +262,7 @@ def test_a_part_that_has_moved_is_named_and_found_again(parts: tuple[Dataset, Da
 
 
 @pytest.mark.parametrize("reader", ["one", "many", "dashboard"])
+@pytest.mark.usefixtures("parts_read_in_place")
 def test_an_open_dataset_follows_a_part_that_was_moved_and_merged_again(parts, tmp_path, reader):
     whole, clip_id = merged(parts)[0], ids(parts[1])[0]
     row = next(row for row in whole.clips().to_pylist() if row["clip_id"] == clip_id)
@@ -284,6 +341,7 @@ def test_no_other_dataset_is_overwritten(parts: tuple[Dataset, Dataset], tmp_pat
         open_output(job("/videos", str(whole)))
 
 
+@pytest.mark.usefixtures("parts_read_in_place")
 def test_the_dashboard_serves_clips_from_the_parts(parts: tuple[Dataset, Dataset]) -> None:
     _, b = parts
     row, app = b.clips().to_pylist()[0], FastAPI()

@@ -6,6 +6,7 @@ import shutil
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -148,6 +149,51 @@ def test_what_a_trainer_has_cached_goes_with_its_clip(root, video, ids, tmp_path
         decide(str(root), {"by_hand": {"drop": sorted(ids)}}, "default")
         export_for(Dataset(root), pieces(trainer), folder)
     assert {name for name in going + staying if (folder / name).exists()} == set(staying)
+
+
+@pytest.mark.parametrize(
+    ("trainer", "latents", "text"),
+    [
+        ("musubi-tuner", "cache/{bucket}/{stem}_00000-009_0064x0048_wan", "cache/{bucket}/{stem}_wan_te"),
+        ("musubi-tuner", "{bucket}/{stem}_00000-009_0064x0048_wan", "{bucket}/{stem}_wan_te"),
+        ("ltx", ".precomputed/audio_latents/{bucket}/{stem}", ".precomputed/conditions/{bucket}/{stem}"),
+        ("ai-toolkit", "{bucket}/_latent_cache/{stem}_a", "{bucket}/_t_e_cache/{stem}_c"),
+    ],
+)
+def test_another_trigger_word_deletes_cached_captions_and_no_latents(root, tmp_path, trainer, latents, text):
+    folder = tmp_path / "set"
+    plan, _ = export_for(Dataset(root), pieces(trainer), folder)
+    bucket, stem = plan.clips[0].names[0].split("/")
+    latents, text = (f"{each.format(bucket=bucket, stem=stem)}.safetensors" for each in (latents, text))
+    write_files(folder, [latents, text])
+    _, written = export_for(Dataset(root), replace(pieces(trainer), trigger="y"), folder)
+    assert (files(folder).keys() & {latents, text}, written.caches_deleted) == ({latents}, 1)
+    export_for(Dataset(root), replace(pieces(trainer), renew=True), folder)
+    assert not (folder / latents).exists()
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_the_captions_of_stopped_exports_are_not_a_persons_edits(root, tmp_path, monkeypatch, is_first):
+    folder, put = tmp_path / "set", Destination.put
+    if not is_first:
+        export_for(Dataset(root), AS_CUT, folder)
+    for trigger, allowed in (("mistyped", 3), ("wrong", 1)):
+        captions = iter(range(allowed))
+
+        def interrupted(out, name, data, captions=captions):
+            if name.endswith(".txt") and next(captions, None) is None:
+                raise KeyboardInterrupt
+            put(out, name, data)
+
+        monkeypatch.setattr(Destination, "put", interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            export_for(Dataset(root), replace(AS_CUT, trigger=trigger), folder)
+    monkeypatch.undo()
+    edited = next(path for path in folder.glob("clips/*.txt") if path.read_text() == "mistyped")
+    edited.write_text("mine")
+    _, written = export_for(Dataset(root), AS_CUT, folder)
+    assert sorted(path.read_text() for path in folder.glob("clips/*.txt")) == ["mine", *["x"] * 5]
+    assert written.captions_kept == 1
 
 
 def test_simpletuner_lists_a_bucket_again_only_if_its_clips_have_changed(root, ids, tmp_path):

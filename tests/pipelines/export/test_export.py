@@ -316,3 +316,14 @@ def test_nothing_kept_gives_an_empty_but_complete_export(root: Path) -> None:
     summary = export(str(root), "none")
     assert summary["clips"] == 0
     assert {path.name for path in (root / "shards/none").iterdir()} == {".made-from.json", "index.json", "keys.json"}
+
+
+@pytest.mark.parametrize("split", [{}, {"validation_split": {"fraction": "50%"}}])
+def test_nothing_kept_leaves_the_earlier_shards(root: Path, split: dict) -> None:
+    decide(str(root), split, "mine")
+    export(str(root), "mine")
+    before = {path: path.read_bytes() for path in (root / "shards/mine").rglob("*.*")}
+    decide(str(root), {"motion.coarse": {"min": 1e9}}, "mine")
+    with pytest.raises(DatasetError, match="keeps no clip, so its earlier shards stay"):
+        export(str(root), "mine")
+    assert {path: path.read_bytes() for path in (root / "shards/mine").rglob("*.*")} == before

@@ -97,7 +97,8 @@ def test_other_content_of_the_same_size_is_curated_again(tmp_path: Path, videos:
     before = (folder / "a.mp4").stat()
     filled(folder, {"a.mp4": videos[1], "zeros.mp4": videos[2]})
     os.utime(folder / "a.mp4", ns=(before.st_atime_ns, before.st_mtime_ns))
-    assert run(folder, out) == ([(30,), (31,), (32,)], ["a.mp4", "copy.mp4", "zeros.mp4"])
+    expected = [(30, f"{folder}/copy.mp4"), (31, f"{folder}/a.mp4"), (32, f"{folder}/zeros.mp4")]
+    assert run(folder, out, "source_uri") == (expected, ["a.mp4", "zeros.mp4"])
 
 
 @pytest.mark.long
@@ -120,7 +121,7 @@ def test_a_change_is_found_between_the_samples_of_the_id_and_inside_an_archive(
     monkeypatch.undo()
     run(packed(tmp_path / "a.tar", {"0.mp4": videos[0], "1.mp4": videos[1]}), tmp_path / "tar")
     archive = packed(tmp_path / "a.tar", {"0.mp4": videos[0], "1.mp4": videos[2]})
-    assert run(archive, tmp_path / "tar") == ([(30,), (32,)], ["1.mp4"])
+    assert run(archive, tmp_path / "tar") == ([(30,), (31,), (32,)], ["1.mp4"])
 
 
 def test_a_folder_that_was_restored_from_a_backup_is_read_once_and_not_curated_again(

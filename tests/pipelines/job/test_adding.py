@@ -11,10 +11,13 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
+from pipelines.api.whole_job import curate as curate_job
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
+from pipelines.spec import read_spec
 from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import write_short_films
+from tests.pipelines.job.kill_points import killed
 
 pytestmark = pytest.mark.usefixtures("without_reports")
 
@@ -124,3 +127,59 @@ def test_a_copy_elsewhere_is_no_move_and_another_video_of_that_size_is_new(curat
     curate("b -o out --add")
     assert clips() == [(30, "a/a.mp4"), (31, "b/b.mp4")]
     assert curated == ["a.mp4", "b.mp4", "other.mp4"]
+
+
+def frames_by_path() -> list[tuple[int, str]]:
+    """As `clips`, with a bare # for the id of a video whose path has another one now."""
+    return [(frames, "".join(uri.partition("#")[:2])) for frames, uri in clips()]
+
+
+def test_a_second_card_keeps_the_first_cards_clips_and_captions(curated: list[str]) -> None:
+    shutil.copy("a/a.mp4", "first.mp4")
+    Path("a/a.txt").write_text("first card")
+    curate(f"a -o out {SETTINGS}")
+    shutil.copy("b/b.mp4", "a/a.mp4")
+    Path("a/a.txt").write_text("second card")
+    assert "--replace" in curate("a -o out --add")
+    assert frames_by_path() == [(30, "a/a.mp4#"), (31, "a/a.mp4")]
+    captions = {row["frames"]: row["caption_source"] for row in Dataset("out").clips().to_pylist()}
+    assert captions == {30: "first card", 31: "second card"}
+    assert clipmill.remove("out", "a/a.mp4", dry_run=True).namesakes == (str(Path(clips()[0][1]).absolute()),)
+
+    shutil.copy("first.mp4", "a/a.mp4")
+    curate("a -o out --add")
+    assert frames_by_path() == [(30, "a/a.mp4"), (31, "a/a.mp4#")]
+    assert curated == ["a.mp4"] * 2, "the first card is recognised"
+
+
+def test_only_the_named_videos_are_replaced_at_once_or_later(curated: list[str]) -> None:
+    write_short_films(Path("new"), 5)
+    curate(f"a b -o out {SETTINGS}")
+    shutil.copy("new/003.mp4", "a/a.mp4")
+    shutil.copy("new/004.mp4", "b/b.mp4")
+    curate("-o out --add --replace a/a.mp4")
+    assert frames_by_path() == [(31, "b/b.mp4#"), (33, "a/a.mp4"), (34, "b/b.mp4")]
+    curate("-o out --add --replace b")
+    assert frames_by_path() == [(33, "a/a.mp4"), (34, "b/b.mp4")]
+    assert "replace: []" in Path("out/job.yaml").read_text()
+
+
+@pytest.mark.long
+def test_a_job_on_a_second_card_can_be_killed_anywhere(curated: list[str]) -> None:
+    curate(f"a -o out {SETTINGS}")
+    shutil.copytree("out", "before")
+    spec = read_spec("out/job.yaml")
+    shutil.copy("b/b.mp4", "a/a.mp4")
+    for step in range(30):
+        shutil.rmtree("out")
+        shutil.copytree("before", "out")
+        killed(lambda: curate_job(spec), Path("out").absolute(), step)
+        curate("a -o out --add")
+        assert frames_by_path() == [(30, "a/a.mp4#"), (31, "a/a.mp4")], step
+
+
+def test_a_job_that_keeps_nothing_leaves_the_earlier_shards(curated: list[str]) -> None:
+    curate(f"a -o out {SETTINGS}")
+    shard = Path("out/shards/default/000000.tar").read_bytes()
+    assert "earlier shards stay" in curate("-o out --add --set decision.rules.height.min=999")
+    assert Path("out/shards/default/000000.tar").read_bytes() == shard

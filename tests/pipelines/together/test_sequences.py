@@ -57,6 +57,7 @@ from tests.pipelines.job.in_process import in_process
 from tests.pipelines.job.jobs import job
 from tests.pipelines.job.kill_points import files_with, killed
 from tests.pipelines.many_files import table_sizes
+from tests.pipelines.parts_in_place import parts_in_place
 from tests.pipelines.together.found_overlays import expected_repair, marks_shown_in, repaired, store_overlays
 from tests.pipelines.together.numbered_videos import CROPS, FPS, in_folder, in_shards, in_tars, shown, write_video
 from tests.pipelines.together.oracle import Frames, Oracle
@@ -423,8 +424,9 @@ class Sequences(RuleBasedStateMachine):
     def merge(self, kill, copy=False):
         self.is_copied |= copy
         work = partial(merge, [str(self.path("p")), str(self.path("q"))], str(self.path("all")), Options(copy=copy))
-        self.interrupted(work, kill)
-        work()
+        with parts_in_place():
+            self.interrupted(work, kill)
+            work()
         self.oracles["all"].merge(deepcopy([self.oracles["p"], self.oracles["q"]]))
         self.undos["all"], self.has_moved = [], False
         self.with_overlays["all"] = self.with_overlays["p"] | self.with_overlays["q"]

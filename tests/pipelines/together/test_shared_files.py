@@ -29,6 +29,7 @@ def part(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("parts_read_in_place")
 def test_a_removal_spares_the_clips_that_only_a_merged_dataset_still_reads(part, tmp_path):
     merged = clipmill.merge(part, tmp_path / "all", progress=False)
     (staying,), (removed,) = merged.where(source="0.mp4"), merged.where(source="1.mp4")
@@ -42,6 +43,7 @@ def test_a_removal_spares_the_clips_that_only_a_merged_dataset_still_reads(part,
     assert [clip["frames"] for clip in clipmill.merge(part, tmp_path / "all", progress=False)] == [30]
 
 
+@pytest.mark.usefixtures("parts_read_in_place")
 def test_it_is_refused_while_that_dataset_is_busy(part, tmp_path):
     merged = clipmill.merge(part, tmp_path / "all", progress=False)
     take_spans(tmp_path, 3)

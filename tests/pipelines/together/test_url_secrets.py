@@ -232,6 +232,20 @@ def test_no_file_has_a_password_while_a_dataset_resumes_grows_and_loses_a_video(
     assert (statuses(out).count("ok"), leaks(out)) == (3, set())
 
 
+def test_an_old_dataset_keeps_its_passwords_until_the_home_folder_can(site, tmp_path, monkeypatch):
+    job = tmp_path / "out/job.yaml"
+    job.write_text(job.read_text().replace("***", SECRET))
+    (tmp_path / "out/format.json").unlink()
+    (tmp_path / "full").touch()
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "full"))
+    for command in ("edit tag out seen --all", "curate -o out --add", "score out"):
+        site.run(*command.split())
+        assert SECRET in job.read_text(), command
+    (tmp_path / "full").unlink()
+    site.run("edit", "tag", "out", "again", "--all")
+    assert (leaks(job.parent), leaks(tmp_path / "full")) == (set(), {"clipmill"})
+
+
 def test_the_next_job_takes_the_passwords_out_of_an_old_dataset_and_keeps_its_clips(site, tmp_path, monkeypatch):
     out = tmp_path / "out"
     site.run("remove", "out", "1.mp4", "--yes")
