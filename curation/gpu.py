@@ -14,13 +14,16 @@ import pynvml
 _USE_CPU = 'or set CUDA_VISIBLE_DEVICES="" to run on the CPU'
 _INSTALL = "https://pytorch.org/get-started/locally/"
 _PROBE_TIMEOUT_S = 300  # importing torch from a cold network drive takes minutes
+_OLDEST_DRIVER = 580  # for CUDA 13; torch has no build for an earlier one
+
+# CUDA would put the fastest card first. NVML, nvidia-smi and Ray count in PCI order.
+os.environ.setdefault("CUDA_DEVICE_ORDER", "PCI_BUS_ID")
 
 
 def memory_bytes(*, free: bool = False) -> list[int]:
     """Total or `free` memory of each GPU that CUDA_VISIBLE_DEVICES leaves visible; empty without a GPU or a driver.
 
-    Asks NVML, so it neither imports torch nor initialises CUDA. NVML counts in PCI order: on a machine with GPUs of
-    different models, CUDA agrees only under CUDA_DEVICE_ORDER=PCI_BUS_ID.
+    Asks NVML, so it neither imports torch nor initialises CUDA.
     """
     try:
         pynvml.nvmlInit()
@@ -80,7 +83,7 @@ def _advice(why: str, cuda: str | None) -> str:
     if any(words in why for words in ("invalid device ordinal", "No CUDA GPUs", "no NVIDIA driver")):
         return "Choose a GPU that nvidia-smi lists"
     if "driver" in why:
-        return f"Update the NVIDIA driver for CUDA {cuda}, install a torch built for an older CUDA ({_INSTALL})"
+        return f"Update the NVIDIA driver for CUDA {cuda}, to version {_OLDEST_DRIVER} or newer"
     return f"Install a torch built for this GPU ({_INSTALL}; this one is for CUDA {cuda})"
 
 

@@ -3,7 +3,7 @@
 #
 # The Dockerfiles run this, and so can anybody without a container engine. It needs python3.14 with venv, or PYTHON.
 # Both kinds install the versions that the tests run with, so that CPU and GPU nodes can join one Ray cluster.
-# TORCH_BACKEND (cpu, cu126, ...) chooses a build of torch from PyTorch's index; FIND_LINKS names a folder of wheels.
+# TORCH_BACKEND (such as cpu) chooses a build of torch from PyTorch's index; FIND_LINKS names a folder of wheels.
 set -eu
 here=$(CDPATH='' cd -- "$(dirname -- "$0")" && pwd)
 target=${1:?usage: deploy/install.sh FOLDER [cpu|gpu]}

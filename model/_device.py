@@ -28,12 +28,6 @@ def default_device(index: int | None = None) -> torch.device:
     return torch.device("cuda", index)
 
 
-def fast_dtype(device: torch.device) -> torch.dtype:
-    """Return bfloat16 for a GPU that computes in it, and otherwise float32."""
-    has_bfloat16 = device.type == "cuda" and torch.cuda.get_device_capability(device) >= (8, 0)
-    return torch.bfloat16 if has_bfloat16 else torch.float32
-
-
 def to_device(tensor: torch.Tensor, device: torch.device) -> torch.Tensor:
     """Copy a small tensor without waiting. A plain copy to a GPU first waits for all work that is queued there."""
     if tensor.device.type != "cpu" or device.type == "cpu":

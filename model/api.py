@@ -13,6 +13,7 @@ import torch
 import yaml
 from torch import Tensor
 
+from curation.precision import fast_dtype
 from model._device import default_device
 from model.data.loader import load_batches
 from model.data.sample import TrainingSample
@@ -79,7 +80,7 @@ def sample(
         lora: one, or several, such as those of two experts.
         output: a file to write it to as well.
         size: (width, height).
-        dtype: by default bfloat16 for Wan on a GPU that has it, and otherwise float32.
+        dtype: by default bfloat16 on a GPU. One without it takes float16 for SVD and float32 for Wan, a CPU float32.
         shift: for Wan, of its time steps.
         offload: keep what is idle of the model on the host. Wan does so by itself with what does not fit.
 
@@ -104,7 +105,7 @@ def sample(
                 raise SamplingError("give either a prompt or an image; only Wan takes both")
             if shift is not None:
                 raise SamplingError(f"`shift` is for Wan, and {model} is not a Wan model")
-            svd = _svd_with_loras(folder, loras, device, dtype or torch.float32, offload)
+            svd = _svd_with_loras(folder, loras, device, dtype or fast_dtype(device), offload)
             about, fps = svd.description, svd.description.fps
             width, height = size or (about.width, about.height)
             guider = about.default_guider(None, guidance)

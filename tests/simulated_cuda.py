@@ -73,7 +73,7 @@ def simulated_cuda(*, bf16: bool = True) -> Iterator[set[torch.dtype]]:
     with (
         mock.patch.object(ThreadPoolExecutor, "submit", lambda self, *a, **k: submit(self, with_device, *a, **k)),
         mock.patch.object(torch.autocast, "__init__", lambda self, device_type, *a, **k: init(self, "cpu", *a, **k)),
-        mock.patch.object(torch.cuda, "is_bf16_supported", return_value=bf16),
+        mock.patch.object(torch.cuda, "get_device_capability", return_value=(8, 0) if bf16 else (7, 5)),
         mock.patch.object(torch.cuda, "mem_get_info", return_value=(20 << 30, 24 << 30)),
         _Device() as device,
     ):

@@ -139,7 +139,7 @@ def model_problems(weights: Sequence[Any], has_gpus: bool) -> list[str]:
     """Return why this node could not run models. A job finds that out when its actors load, which takes longer."""
     from curation import gpu
 
-    if has_gpus and os.environ.get("CUDA_VISIBLE_DEVICES") == "":  # Ray hides them from a task that has reserved none
+    if has_gpus and os.environ.get("CUDA_VISIBLE_DEVICES") == "":  # a node's Ray may be set to hide them
         del os.environ["CUDA_VISIBLE_DEVICES"]
     no_driver = "has GPUs in Ray, but its NVIDIA driver reports none; check nvidia-smi"
     of_gpus = (gpu.problem() if gpu.memory_bytes() else no_driver) if has_gpus else None

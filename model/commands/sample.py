@@ -58,7 +58,7 @@ def sample() -> None:
       clipmill sample image-to-video --model tiny --image photo.jpg --preview
     \b
     With the published Stable Video Diffusion (14 or 25 frames), on a GPU:
-      clipmill sample image-to-video --model stable-video-diffusion-img2vid --dtype bfloat16 \\
+      clipmill sample image-to-video --model stable-video-diffusion-img2vid \\
           --image photo.jpg -o video.mp4
     """
 
@@ -119,7 +119,7 @@ def image_to_video(
 
     \b
       clipmill sample image-to-video --model DIR --image photo.jpg --seed 7 -o video.mp4
-    Less memory, slower: --dtype bfloat16 --offload --two-pass --decode-chunk 1
+    Less memory, slower: --offload --two-pass --decode-chunk 1
     """
     from model.tasks.image_to_video import ImageToVideo
 

@@ -294,7 +294,7 @@ _SHARED = [
         "Device and memory",
         "--dtype",
         type=click.Choice(list(DTYPES)),
-        help="bfloat16: half the memory for weights. [for Wan on a GPU that has it; else float32]",
+        help="Of the weights and the arithmetic. [16 bits on a GPU, float32 on a CPU]",
     ),
     _option(
         "Device and memory", "--two-pass", is_flag=True, help="Guidance in two passes: half the network's activations."

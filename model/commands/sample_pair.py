@@ -82,7 +82,7 @@ class _Videos:
         self._begun, self._reported_at = 0, 0.0
 
     def write(self, weights: Path, name: str) -> None:
-        from model._device import default_device, fast_dtype
+        from model._device import default_device
         from model.api import sample
         from model.families.wan.directory import is_wan
         from model.families.wan.sampler import WanSampler
@@ -100,7 +100,7 @@ class _Videos:
             if not is_wan(found.model):
                 sample(
                     found.model, order.prompt, image=image, output=self._folder / name, frames=frames, size=size,
-                    lora=[path for path, _ in found.loras], seed=order.seed, dtype=fast_dtype(device),
+                    lora=[path for path, _ in found.loras], seed=order.seed,
                     offload=device.type == "cuda",  # the card that has trained a LoRA need not hold all parts at once
                 )  # fmt: skip
                 return

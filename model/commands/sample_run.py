@@ -14,6 +14,7 @@ import torch
 from torch import Tensor
 
 from curation.plural import plural
+from curation.precision import fast_dtype
 from model._device import available_memory, default_device
 from model.commands.sample_options import DTYPES, SharedOptions
 from model.data.selection import MOSTLY_KEPT
@@ -167,7 +168,7 @@ class Run(Writer):
         self.model = VideoModel.load(
             shared.model,
             device=device,
-            dtype=DTYPES[shared.dtype or "float32"],
+            dtype=DTYPES[shared.dtype] if shared.dtype else fast_dtype(device),
             offload=shared.offload,
             allow_pickle=shared.allow_pickle,
         )

@@ -2,6 +2,7 @@
 
 import atexit
 import ctypes
+import gc
 import multiprocessing
 import os
 import signal
@@ -130,7 +131,12 @@ def _start(loader: DataLoader[Any]) -> Iterator[Any]:
     thread-local objects in the child, and PyAV's scaler then hangs or crashes.
     """
     handler = signal.getsignal(signal.SIGCHLD)
-    batches = iter(loader)
+    # A child's collector would free this process's garbage, and freeing a CUDA event after a fork aborts the child.
+    gc.freeze()
+    try:
+        batches = iter(loader)
+    finally:
+        gc.unfreeze()
     # torch's handler would raise a worker's death in the middle of an update. Waiting for a batch raises it too.
     if signal.getsignal(signal.SIGCHLD) is not handler:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL if handler is None else handler)

@@ -26,6 +26,7 @@ from scipy.stats import wasserstein_distance
 
 from curation.cuts.cascade.detector import LearnedDetector
 from curation.machine import cpu_count
+from curation.precision import fast_dtype
 from curation.scorers.motion.coarse_flow import FLOW_SHORT_SIDE_PX, PAIR_S, CoarseMotion, scaled_size
 from curation.scorers.overlays.bars import inside_bars
 from curation.stored_records import parse_record
@@ -110,8 +111,7 @@ def run_trial(folder: Path) -> dict[str, Any]:
     began = time.monotonic()
     trained = run(config)
     device = default_device()
-    dtype = torch.bfloat16 if device.type == "cuda" else torch.float32
-    model = VideoModel.load(str(trained), device=device, dtype=dtype)
+    model = VideoModel.load(str(trained), device=device, dtype=fast_dtype(device))
     stage = config.stages[-1]
     clips = _held_out(trial, stage, model.size_multiple)
     try:

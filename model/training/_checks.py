@@ -1,13 +1,18 @@
 """Check a stage against its model, its data, its checkpoint and its hardware, before it trains."""
 
+import logging
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+import torch
+
+from curation.precision import fast_dtype
 from model.data.buckets import Bucket
 from model.data.shards import DataError
 from model.data.table import SampleTable
+from model.training._groups import Ranks, on_any_rank
 from model.training._output import Folder, output_folder
 from model.training.checkpoints.manifest import (
     RETUNED,
@@ -28,6 +33,8 @@ from model.training.stage_data.stage_shards import StageShards, held_out_shards
 from model.training.step.costs import MemoryEstimate, StageCosts
 from model.training.step.layout import Hardware, Layout, choose_layout
 from model.training.validation import clips_to_sample
+
+log = logging.getLogger("clipmill.train")
 
 
 def stage_folder(config: TrainConfig, number: int) -> Folder:
@@ -88,6 +95,14 @@ def check_resumable(config: TrainConfig, stage: StageConfig, folder: Folder) -> 
     if (manifest := newest_manifest(folder / "checkpoints")) is not None:
         now = settings_like(config, stage, folder, manifest)
         compare_settings(manifest, {key: now[key] for key in now.keys() - RETUNED}, folder / "checkpoints")
+
+
+def suited_to_gpus(config: TrainConfig, ranks: Ranks) -> TrainConfig:
+    """Return the run in float32 if a rank's GPU has no bfloat16. All ranks call this together."""
+    if not on_any_rank(fast_dtype(ranks.device) == torch.float16, ranks.control):
+        return config
+    log.info("computing in float32, since a GPU has no bfloat16")
+    return replace(config, compute=replace(config.compute, precision="fp32", frozen_precision="fp32"))
 
 
 def check_trainable(stage: StageConfig, model: Any) -> None:

@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import torch
@@ -37,7 +38,16 @@ class Ranks:
 
 def shared_mesh(device_type: str, shape: tuple[int, ...], names: tuple[str, ...] | None) -> DeviceMesh:
     """Return the mesh of all ranks that has this shape."""
-    return _once((device_type, shape, names), lambda: init_device_mesh(device_type, shape, mesh_dim_names=names))
+    backend = backend_for(device_type)
+    # Without an override, a mesh gets the back ends of the default group.
+    override = None if backend == dist.get_backend() else dict.fromkeys(range(len(shape)), backend)
+    make = partial(init_device_mesh, device_type, shape, mesh_dim_names=names, backend_override=override)
+    return _once((device_type, shape, names), make)
+
+
+def backend_for(device_type: str) -> str:
+    """Return the back end of a group of such devices. Under plain `nccl`, it would time out after 10 minutes."""
+    return "cpu:gloo,cuda:nccl" if device_type == "cuda" else "gloo"
 
 
 def checkpoint_group() -> Any:

@@ -29,6 +29,7 @@ from model.training._checks import (
     checked_layout,
     settings_like,
     stage_folder,
+    suited_to_gpus,
 )
 from model.training._groups import Ranks, on_first_rank
 from model.training._output import Folder, is_there, output_folder, read_file, remove_files, write_file
@@ -42,6 +43,7 @@ from model.training.launch.lockstep import ClipsRemoved
 from model.training.launch.ranks import process_group
 from model.training.launch.rehearsal import rehearse
 from model.training.launch.signals import StopRequest, stop_on_signal
+from model.training.launch.stalls import STARTING_NCCL
 from model.training.launch.torchrun import warn_of_defaults
 from model.training.output_lock import own_output
 from model.training.reports.held_out import HeldOutLoss
@@ -56,6 +58,7 @@ from model.training.stage_data.samples import StageData
 from model.training.stage_data.stage_shards import forget_clips
 from model.training.stage_data.updates import check_not_scaled_down, patterns_of, update_shards, updating
 from model.training.step.layout import Footprint, Hardware, Layout
+from model.training.step.sharding import device_mesh
 from model.training.validation import Validation, clips_to_sample
 
 log = logging.getLogger("clipmill.train")
@@ -89,6 +92,7 @@ def run(
     with process_group(threads=config.compute.threads, cpu=cpu) as ranks:
         _quiet(ranks)
         warn_of_defaults()
+        config = suited_to_gpus(config, ranks)
         launch, attempt = launch_id(ranks), Attempt(config, ranks, stop, on_progress)
         with (
             own_output(config.output, ranks.control, "choose another `output`"),
@@ -375,6 +379,10 @@ def prepare(
         layout = layout.smaller() or layout
     log.log(logging.WARNING if below or shrinks else logging.INFO, "%s: layout: %s", stage.name, layout)
     log.info("%s: about %s per rank, %.1f GiB available on %s", stage.name, layout.memory, free / 2**30, ranks.device)
+    if ranks.device.type == "cuda":
+        attempt.watch.mark(STARTING_NCCL)
+        device_mesh(layout.compute, ranks.world, ranks.device)
+        attempt.watch.mark("starting")
     if model.cached_text_encoder is not None:
         attempt.watch.mark("encoding captions")
         on_first_rank(partial(check_resumable, config, stage, folder), ranks.control)
@@ -421,4 +429,3 @@ def _quiet(ranks: Ranks) -> None:
     """Only the first rank talks."""
     if not ranks.first:
         log.setLevel(logging.ERROR)
-    torch.set_float32_matmul_precision("high" if ranks.device.type == "cuda" else "highest")

@@ -7,7 +7,7 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any
 
 import numpy as np
 import torch
@@ -20,8 +20,8 @@ from model.data.sample import TrainingSample
 from model.training._adapters import add_adapters, shrink_frozen
 from model.training._groups import Ranks, on_first_rank
 from model.training._output import Folder
-from model.training.checkpoints.checkpoint import Checkpointer, SaveSchedule
-from model.training.checkpoints.manifest import TIMED, CheckpointProblem, Manifest, compare_settings, losses_by_step
+from model.training.checkpoints.checkpoint import Checkpointer
+from model.training.checkpoints.manifest import Manifest, compare_settings, losses_by_step
 from model.training.checkpoints.model_files import WEIGHTS
 from model.training.checkpoints.results import origin_settings
 from model.training.family import as_family
@@ -31,18 +31,19 @@ from model.training.launch.failures import (
     NonFiniteLoss,
     TooManyBadUpdates,
     ValidationFailed,
-    is_permanent,
     naming_compiler_failures,
 )
-from model.training.launch.lockstep import ClipsRemoved, Lockstep, StepAbandoned, StepResult
+from model.training.launch.lockstep import Lockstep, StepAbandoned, StepResult
 from model.training.reports.held_out import HeldOutLoss
 from model.training.reports.metrics import DataWait, SigmaBuckets, peak_memory, peak_tflops
 from model.training.reports.stage_log import StageLog, stage_log, traced
 from model.training.run_file.config import StageConfig, TrainConfig, data_of
 from model.training.run_file.config_file import from_anywhere
+from model.training.save_schedule import Observers, SaveSchedule, TrainedState
 from model.training.stage_data.feed import Feed
 from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.stage_data.samples import StageData
+from model.training.step.attention_kernels import attention_kernels
 from model.training.step.bad_updates import BadUpdates, name_suspects, suspect_samples, write_suspects
 from model.training.step.gradients import Exchange, Gradients
 from model.training.step.layout import Layout
@@ -54,8 +55,6 @@ log = logging.getLogger("clipmill.train")
 FINISH_WITHIN_S = 5.0
 """Asked to stop, a step that needs longer than this is dropped, and taken again on resuming: `torchrun` and Slurm kill
 after 30 s by default, and the checkpoint needs most of that."""
-_UNLOGGED = "metrics"
-"""The note of a checkpoint with its step's metrics, whose line in the log had to wait for the validation."""
 
 
 class StageTrainer:
@@ -91,7 +90,10 @@ class StageTrainer:
         self.peak = peak_tflops(ranks.device, config.saving.peak_tflops)
         places = micro_batches(stage.global_batch, compute.micro_batch, ranks.rank, ranks.world)
         flops_of = partial(self.family.batch_flops, trained_share=self.trained_share) if self.peak else None
-        self.passes = Passes(self.encoder, self.family.losses, self.gradients, stage.global_batch, places, flops_of)
+        kernels = attention_kernels(ranks.device)
+        self.passes = Passes(
+            self.encoder, self.family.losses, self.gradients, stage.global_batch, places, flops_of, kernels
+        )
         self._places = np.concatenate(places)
         self.step = self.resumed_step = 0
         self._versions_now = on_first_rank(lambda: RunData(config.output).settings_of(config, stage), ranks.control)
@@ -100,13 +102,9 @@ class StageTrainer:
         self.layout: Layout | None = None  # if one was chosen; `config` has its values
         self._data_wait = DataWait(stage)
         self._bad_updates = BadUpdates(config.recovery)
-        self._schedule = SaveSchedule(self.checkpoints, config.saving, self._write_checkpoint, self._note_checkpoint)
+        self._schedule = SaveSchedule(self.checkpoints, config.saving, stage, self._trained_state)
         self._attempt = Attempt(config, ranks)
         self._log: StageLog | None = None  # of the first rank
-        self._kept_s = 0.0  # the time of the steps so far, without those that were lost
-        self._measured: dict[str, Any] | None = None  # the held-out loss of this step, for its checkpoint
-        self._unlogged: dict[str, float] = {}  # see `_UNLOGGED`
-        self._on_saving: Callable[[], None] = lambda: None
 
     def _choose_trained(self) -> None:
         """Add the adapters, or freeze what the stage does not train."""
@@ -170,33 +168,33 @@ class StageTrainer:
             Interrupted, ClipsRemoved, ValidationFailed: after saving. So is any error in reading the data.
             CheckpointProblem: the last checkpoint could not be written, or several in a row.
         """
-        stage = self.stage
-        self._attempt, self._on_saving = attempt or self._attempt, on_saving
+        stage, schedule = self.stage, self._schedule
+        self._attempt = attempt or self._attempt
         self._lockstep.stalls, self._lockstep.data_watch = self._attempt.watch, watch
         self.resume()
         on_accepted(self.step)
         if self.step < stage.steps:
             self.versions = self._versions_now
-        self._attempt.begin_stage(stage.name, self.step, self._kept_s)
+        self._attempt.begin_stage(stage.name, self.step, schedule.point.kept_s)
         if self.step:
             log.info("%s resumes from step %d", stage.name, self.step)
         with ExitStack() as opened:
             if self.ranks.first:
                 self.data.shards.note_clips(self.folder)
                 self._log = opened.enter_context(stage_log(self.config, stage, self.folder, self._attempt, self.step))
-                if self._unlogged and self._log.metrics.last_step_before < self.step:
-                    self._log.values(self.step, self._unlogged)
-            opened.push(self._settle_checkpoints)
+                if schedule.point.unlogged and self._log.metrics.last_step_before < self.step:
+                    self._log.values(self.step, schedule.point.unlogged)
+            opened.enter_context(schedule.observed_by(Observers(self._attempt, self._log, on_saving)))
             feed = opened.enter_context(closing(self._feed()))
             try:
                 is_stopped = self._train(feed, validate, held_out)
             except StepAbandoned as abandoned:
                 if abandoned.error is not None:
-                    self._save_and_raise(abandoned.error)
+                    schedule.save_and_raise(abandoned.error)
                 is_stopped = True
             except ValidationFailed as error:
-                self._save_and_raise(error)
-            self._save_now()
+                schedule.save_and_raise(error)
+            schedule.save_now()
         for line in self.data.usage_lines(self.step):
             log.info("%s: %s", stage.name, line)
         if is_stopped:
@@ -216,7 +214,8 @@ class StageTrainer:
                 with self._marking_passes("measuring the held-out loss"):
                     values |= self._held_out_values(held_out)
                 loss = values.get("held_out_ema/loss", values["held_out/loss"])  # of the weights that are exported
-                self._measured = {"loss": loss, "clips": held_out.fingerprint} if math.isfinite(loss) else None
+                if math.isfinite(loss):
+                    self._schedule.point.held_out = {"loss": loss, "clips": held_out.fingerprint}
                 is_best, lowest = loss < lowest, min(lowest, loss)
             if validate and saving.validates_at(self.step, stage.steps) and not result.stop:
                 self._save_and_validate(validate, values, result, is_best=is_best)
@@ -225,30 +224,16 @@ class StageTrainer:
                 self._log.step(self.step, values, result)
             if result.stop:
                 return True
-            self._save_if_due(result, is_wanted=is_best)
+            self._schedule.after_step(is_due=result.is_save_due, is_wanted=is_best)
         return False
-
-    def _save_if_due(self, result: StepResult, *, is_wanted: bool) -> None:
-        if self.step < self.stage.steps:
-            is_regular = is_wanted or self.step % self.config.saving.every == 0
-            self._schedule.after_step(is_regular=is_regular, is_due=result.is_save_due)
-            if is_regular:
-                if self.stage.lora is not None:  # a step that is offered must not be taken again after a fault
-                    self._schedule.finish()
-                self._on_saving()
 
     def _save_and_validate(
         self, validate: Callable[[int], dict[str, float]], values: dict[str, float], result: StepResult, *,
         is_best: bool,
     ) -> None:  # fmt: skip
-        """Sampling takes minutes and other memory than a step, so it may end the process. It must cost no step then."""
-        self._unlogged = {name: value for name, value in values.items() if math.isfinite(value)}
         if self._log is not None:
             self._log.clips(self.step, result)
-        self._save_if_due(result, is_wanted=is_best or self.stage.lora is not None)  # the LoRA that the videos show
-        self._schedule.finish()
-        if self.step == self.stage.steps:
-            self._save_now()
+        self._schedule.before_validation(values, is_due=result.is_save_due, is_wanted=is_best)
         try:
             with self._marking_passes("validating"):
                 values |= validate(self.step)
@@ -258,7 +243,7 @@ class StageTrainer:
 
     def validate_if_missed(self, validate: Callable[[int], dict[str, float]]) -> None:
         """Sample the last step if the stage was stopped there. Call it after the export, which an error could spoil."""
-        if self.step == self.resumed_step and not self._unlogged:
+        if self.step == self.resumed_step and not self._schedule.point.unlogged:
             with self._marking_passes("validating"), suppress(ValidationFailed):
                 validate(self.step)
 
@@ -307,9 +292,9 @@ class StageTrainer:
         else:
             buckets.add(result.sigmas.tolist(), result.losses.tolist())
         self._attempt.watch.measured(self._step_kind(), seconds - result.waited_s)
-        self.step, self._measured, self._unlogged = self.step + 1, None, {}
-        self._kept_s += seconds
-        self._attempt.note_step(self.step, self._kept_s)
+        self.step += 1
+        self._schedule.note_step(seconds)
+        self._attempt.note_step(self.step, self._schedule.point.kept_s)
         if self.step % self.config.saving.log_every == 0:
             values |= buckets.means()
             for number, usage in enumerate(self.data.usage(self.step), start=1):
@@ -448,47 +433,15 @@ class StageTrainer:
         self.step = self.resumed_step = step
         if WEIGHTS in manifest.settings:  # the starting model may have been trained further since
             self._origin[WEIGHTS] = manifest.settings[WEIGHTS]
-        self._kept_s = manifest.notes.get("kept_s", 0.0)
-        self._unlogged = manifest.notes.get(_UNLOGGED, {})
+        self._schedule.restore(step, manifest.notes)
         self._bad_updates.restore(manifest.notes)
         self.versions = {key: manifest.settings[key] for key in self.versions if key in manifest.settings}
         if self.ema is not None:
             self.ema.updates = manifest.ema_updates
 
-    def _save_now(self) -> None:
-        if self.step:
-            self._attempt.watch.mark("saving")
-            self._schedule.save_now()
-            self._on_saving()
-
-    def _save_and_raise(self, error: Exception) -> NoReturn:
-        """The error is what the user needs to know, also if it spoils the checkpoint."""
-        try:
-            self._save_now()
-        except CheckpointProblem as problem:
-            if isinstance(error, ClipsRemoved | ValidationFailed):  # the stage would resume from an earlier step
-                raise
-            log.error("%s", problem)
-        raise error
-
-    def _settle_checkpoints(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
-        """Let a write finish, unless a rank has failed that it may be waiting for."""
-        if self.ranks.world == 1 or not isinstance(error, Exception) or is_permanent(error):
-            self.checkpoints.settle()
-
-    def _write_checkpoint(self, is_timed: bool) -> None:
-        if self._log is not None:
-            self._log.flush()
+    def _trained_state(self) -> TrainedState:
         updates = self.ema.updates if self.ema else 0
-        notes = {TIMED: is_timed, "kept_s": self._kept_s} | self._bad_updates.state()
-        if self._unlogged:
-            notes[_UNLOGGED] = self._unlogged
-        self.checkpoints.save(self.step, self.state(), self.settings(), updates, self._measured, notes)
-
-    def _note_checkpoint(self, step: int) -> None:
-        if self._log is not None and self._log.is_behind:  # the checkpoint has waited for the store, and the log not
-            self._log.flush()
-        self._attempt.note_checkpoint(step)
+        return TrainedState(self.state(), self.settings(), updates, self._bad_updates.state())
 
 
 def run_settings(config: TrainConfig, stage: StageConfig, fingerprint: str | dict[str, Any]) -> dict[str, Any]:

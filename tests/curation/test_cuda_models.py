@@ -1,6 +1,7 @@
 """Every model that can use a GPU takes its CUDA branches on a simulated one, and agrees with the CPU."""
 
 import threading
+from pathlib import Path
 from types import SimpleNamespace
 
 import cv2
@@ -101,6 +102,32 @@ def test_captioners_generate_in_half_precision(tmp_path, role, name, weights, dt
     assert weights in (tiny_vlm.smolvlm, tiny_vlm.qwen3_vl) or model._batches.size == 64
     assert {dtype, torch.long} <= dtypes
     assert not isinstance(answer, Exception) or answer.reason.endswith("_caption")  # random weights write nonsense
+
+
+@pytest.mark.parametrize(
+    ("role", "name", "weights", "options", "dtype"),
+    [
+        ("flow", "raft_small", raft, {"pixels": 1, "updates": 1}, torch.float32),
+        (
+            "similarity",
+            "clip_vit_b32_openai",
+            lambda at: tiny_open_clip.folder(at, tiny_open_clip.CLIP),
+            {},
+            torch.half,
+        ),
+        ("caption_temporal", "videoblip_opt_2_7b", lambda at: tiny_video_blip.folder(at, "opt"), {}, torch.half),
+    ],
+)
+def test_a_card_without_bfloat16_never_gets_it(tmp_path, role, name, weights, options, dtype):
+    with simulated_cuda(bf16=False) as dtypes:
+        ASK[role](registry.load(choice_of(role, name, weights, tmp_path), device="cuda", **options))
+    assert dtype in dtypes
+    assert torch.bfloat16 not in dtypes
+
+
+def test_only_one_function_chooses_bfloat16_for_a_scorer():
+    scorers = Path(registry.__file__).parents[1] / "scorers"
+    assert not [path.name for path in scorers.rglob("*.py") if "torch.bfloat16" in path.read_text()]
 
 
 def test_text_of_several_batches_is_measured_side_by_side_and_stays_in_order():

@@ -6,6 +6,7 @@ their answers from stand-ins, and the rest run their bodies on the CPU.
 
 import json
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from unittest import mock
@@ -16,6 +17,7 @@ import torch
 from click.testing import CliRunner
 from torch import nn
 from torch._subclasses.fake_tensor import FakeTensorMode
+from torch.nn.attention import SDPBackend
 
 from curation import gpu as _gpu
 from model._device import default_device
@@ -27,12 +29,16 @@ from model.families.svd.encode import Encoder
 from model.network import attention
 from model.tasks import VideoModel
 from model.tasks.random_model import tiny_random_model
+from model.training import _groups
+from model.training._checks import suited_to_gpus
 from model.training.checkpoints.checkpoint import _own_copies
 from model.training.launch import ranks as launch
 from model.training.ray_launch.on_ray import _enough_gpus
 from model.training.reports.metrics import peak_memory, peak_tflops
-from model.training.run import _memory_budget, _quiet
+from model.training.run import _memory_budget
 from model.training.run_file.config import StageConfig
+from model.training.run_file.config_file import parse_config
+from model.training.step import attention_kernels as kernels
 from pipelines.commands.main import main
 from tests.gpus import install_gpus
 from tests.model.fake_tensors import WithoutData
@@ -96,7 +102,7 @@ def test_the_gpus_weight_layout_and_sliced_feed_forward_give_the_same_video(tmp_
     torch.testing.assert_close(VideoModel.load(tmp_path / "model").unet.state_dict(), model.unet.state_dict())
 
 
-def test_a_rank_takes_its_own_gpu_and_nccl(monkeypatch):
+def test_a_rank_takes_its_own_gpu_and_leaves_nccl_to_its_mesh(monkeypatch):
     cuda, dist = mock.Mock(), mock.Mock()
     cuda.mem_get_info.return_value, cuda.memory_reserved.return_value = (15, 24), 8
     cuda.get_device_name.return_value, cuda.max_memory_allocated.return_value = "NVIDIA H100 PCIe", 7
@@ -109,14 +115,59 @@ def test_a_rank_takes_its_own_gpu_and_nccl(monkeypatch):
     monkeypatch.setenv("LOCAL_RANK", "3")
     with launch.process_group(threads=0) as ranks:
         cuda.set_device.assert_called_once_with(torch.device("cuda", 3))
-        assert dist.init_process_group.call_args.args == ("cpu:gloo,cuda:nccl",)
+        assert dist.init_process_group.call_args.args == ("gloo",)
         assert default_device() == ranks.device
         assert _memory_budget(ranks) == 15 + 8, "what this process holds is part of the estimate"
         assert (peak_tflops(ranks.device, None), peak_memory(ranks.device)) == (756, 7)
-        _quiet(ranks)
         precision.assert_called_once_with("high")
     with launch.process_group(threads=0, cpu=True) as ranks:
         assert (ranks.device.type, dist.init_process_group.call_args.args) == ("cpu", ("gloo",))
+
+
+@pytest.mark.parametrize(
+    ("default", "device", "backend"),
+    [("gloo", "cuda", "cpu:gloo,cuda:nccl"), ("cpu:gloo,cuda:nccl", "cpu", "gloo")],
+)
+def test_only_a_mesh_of_gpus_starts_nccl(monkeypatch, default, device, backend):
+    monkeypatch.setattr(_groups, "init_device_mesh", make := mock.Mock())
+    monkeypatch.setattr(_groups, "_made", {})
+    monkeypatch.setattr(_groups.dist, "get_backend", lambda: default)
+    _groups.shared_mesh(device, (2, 4), ("replicate", "shard"))
+    assert make.call_args.kwargs["backend_override"] == {0: backend, 1: backend}
+
+
+@pytest.mark.parametrize(("capability", "precision"), [((7, 5), "fp32"), ((8, 9), "bf16")])
+def test_a_card_without_bfloat16_trains_in_float32(monkeypatch, capability, precision):
+    monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: capability)
+    run_file = "{output: o, data: {shards: [x]}, compute: {frozen_precision: bf16}, stages: [{preset: video-256}]}"
+    with launch.process_group(threads=0, cpu=True) as ranks:
+        compute = suited_to_gpus(parse_config(run_file), replace(ranks, device=torch.device("cuda"))).compute
+    assert (compute.precision, compute.frozen_precision) == (precision, precision)
+
+
+@pytest.mark.parametrize(
+    ("capability", "version", "error", "is_used"),
+    [
+        ((9, 0), 92801, 0.0, True),
+        ((9, 0), 92801, 0.5, False),
+        ((9, 0), 92801, float("nan"), False),
+        ((9, 0), 91900, 0.0, False),
+        ((8, 0), 92801, 0.0, False),
+    ],
+)
+def test_cudnns_attention_needs_the_card_the_version_and_right_gradients(
+    monkeypatch, capability, version, error, is_used
+):
+    gradients = kernels._gradients
+
+    def on_the_cpu(asked, width, device):
+        found = gradients(asked, width, torch.device("cpu"))
+        return found * (1 + error) if SDPBackend.CUDNN_ATTENTION in asked else found
+
+    monkeypatch.setattr(kernels, "_gradients", on_the_cpu)
+    monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: capability)
+    monkeypatch.setattr(torch.backends.cudnn, "version", lambda: version)
+    assert (SDPBackend.CUDNN_ATTENTION in kernels.attention_kernels.__wrapped__(torch.device("cuda"))) == is_used
 
 
 def test_a_shard_on_a_gpu_mesh_is_checkpointed_on_a_cpu_mesh():
@@ -179,6 +230,7 @@ def test_processes_side_by_side_take_the_gpus_in_turn(folder, monkeypatch):
     assert "asked for GPU 1" in runner.invoke(run_command, [".", "--place", "5"]).output
 
     monkeypatch.setattr(_gpu, "device_problem", lambda index: None)
+    monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: (8, 0))
     monkeypatch.setattr("model.evaluation.trial.run", lambda config: "trained")
     monkeypatch.setattr(VideoModel, "load", load := mock.Mock(side_effect=OSError))
     runner.invoke(run_command, ["."])

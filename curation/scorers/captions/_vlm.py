@@ -12,6 +12,7 @@ import torch
 from numpy.typing import NDArray
 from PIL import Image
 
+from curation.precision import fast_dtype
 from curation.scorers.captions._reasoning import CLOSE, OPEN
 from curation.scorers.captions.asking import TimedFrames
 from curation.scorers.captions.videoblip import refuse_missing
@@ -147,12 +148,7 @@ class _CachedEncoder(torch.nn.Module):
 
 
 def _dtype(device: str, model_type: str) -> torch.dtype:
-    if device == "cpu":
-        return torch.float32
-    before_ampere = device.startswith("cuda") and not torch.cuda.is_bf16_supported(including_emulation=False)
-    if not before_ampere:
-        return torch.bfloat16
-    return torch.float32 if any(family in model_type for family in _OVERFLOW_IN_FLOAT16) else torch.float16
+    return fast_dtype(device, overflows_float16=any(family in model_type for family in _OVERFLOW_IN_FLOAT16))
 
 
 def _reduced(frame: NDArray[np.uint8], short_side_px: int) -> NDArray[np.uint8]:

@@ -17,6 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotScore
+from curation.precision import fast_autocast
 from curation.scorers.captions._attention import without_cudnn_attention
 from curation.scorers.embedding.clip_embeddings import load_open_clip, preprocess
 from curation.scoring.batching import Batches, caption_batch
@@ -82,9 +83,7 @@ class CocaCaptioner:
         """Token numbers between start and end of each frame's caption."""
         import torch
 
-        half = self._device.type == "cuda"
-        precision = torch.autocast(self._device.type, torch.bfloat16, enabled=half)
-        with torch.inference_mode(), precision, without_cudnn_attention():
+        with torch.inference_mode(), fast_autocast(self._device), without_cudnn_attention():
             pictures = torch.cat([preprocess(f, self._size_px, self._mean, self._std, self._device) for f in frames])
             text = self._model.generate(
                 pictures,

@@ -22,6 +22,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotScore
+from curation.precision import fast_dtype
 from curation.scorers.captions._attention import without_cudnn_attention
 from curation.scorers.captions.answers.check import Written
 from curation.scorers.captions.caption_flaws import flaw
@@ -117,8 +118,7 @@ class CaptionMerger:
             choice = choose("offline")["caption_merge"]
             path, name = choice.weights[0].path(), name or name_of(choice).removesuffix(self.name_ending)
         self._device = torch.device(device)
-        dtype = torch.bfloat16 if self._device.type == "cuda" else torch.float32
-        self._model, self._tokenizer = _load(path, dtype)
+        self._model, self._tokenizer = _load(path, fast_dtype(device, overflows_float16=True))
         self._model.to(self._device)
         self._tokenizer.padding_side = "left"
         if self._tokenizer.pad_token_id is None:

@@ -19,6 +19,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotScore
+from curation.precision import fast_dtype
 from curation.scorers.captions._attention import without_cudnn_attention
 from curation.scorers.captions.coca import checked_caption
 from curation.scoring.batching import Batches, caption_batch
@@ -57,7 +58,7 @@ class VideoBlipCaptioner:
 
         folder = weights[0]
         self._device = torch.device(device)
-        self._dtype = torch.bfloat16 if self._device.type == "cuda" else torch.float32
+        self._dtype = fast_dtype(device)
         self._model, self._tokenizer, self._processor = _load(folder, self._dtype)
         self._model.to(self._device)
         self.name = name or f"videoblip_{self._model.config.text_config.model_type}"

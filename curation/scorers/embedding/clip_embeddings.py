@@ -23,6 +23,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.precision import fast_autocast
 from curation.scorers.embedding.frame_size import check_size
 from curation.scoring.batching import Batches
 from curation.weights.packaged import WeightsUnavailable
@@ -78,7 +79,7 @@ class ClipSimilarity:
         def run(batch: Sequence[NDArray[np.uint8]]) -> list[NDArray[np.float32]]:
             with torch.inference_mode():
                 pictures = torch.cat([self._pictures(frame) for frame in batch])
-                with self._autocast():
+                with fast_autocast(self._device):
                     features = tower(pictures)
                 return list(torch.nn.functional.normalize(features.float(), dim=-1).cpu().numpy())
 
@@ -92,7 +93,7 @@ class ClipSimilarity:
 
         def run(batch: Sequence[str]) -> list[NDArray[np.float32]]:
             tokens = self._tokenizer(list(batch)).to(self._device)
-            with torch.inference_mode(), self._autocast():
+            with torch.inference_mode(), fast_autocast(self._device):
                 if self._device.type == "cpu":
                     features = encode_texts(self._model, tokens)
                 else:
@@ -109,11 +110,6 @@ class ClipSimilarity:
         if self._int8:
             quantize_images(self._model)
         return partial(self._model.encode_image, normalize=False)
-
-    def _autocast(self) -> Any:
-        import torch
-
-        return torch.autocast(self._device.type, torch.bfloat16, enabled=self._device.type == "cuda")
 
     def _pictures(self, frame: NDArray[np.uint8]) -> Any:
         """(1, 3, S, S), what open_clip's own preprocessing gives: bicubic to the short side, centre crop, normalise."""

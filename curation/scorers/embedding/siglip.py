@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image
 
+from curation.precision import fast_autocast
 from curation.scorers.embedding.frame_size import check_size
 from curation.scoring.batching import Batches
 from curation.weights.packaged import WeightsUnavailable
@@ -79,7 +80,7 @@ class Siglip:
     def _unit_vectors(self, tower: Any, inputs: Any) -> list[NDArray[np.float32]]:
         import torch
 
-        with torch.inference_mode(), torch.autocast("cuda", torch.bfloat16, enabled=self._device != "cpu"):
+        with torch.inference_mode(), fast_autocast(self._device):
             features = tower(inputs.to(self._device)).pooler_output
         return list(torch.nn.functional.normalize(features.float(), dim=-1).cpu().numpy())
 

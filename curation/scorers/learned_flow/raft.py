@@ -12,6 +12,7 @@ from typing import Literal
 import torch
 import torch.nn.functional as F
 
+from curation.precision import fast_autocast
 from curation.scorers.learned_flow.batched_motion import BatchedMotion
 from curation.weights.packaged import WeightsUnavailable, read_state
 from curation.weights.unfilled import Unfilled
@@ -77,8 +78,7 @@ class RaftMotion(BatchedMotion):
         pair = [F.pad(frame / 127.5 - 1, margin, mode="replicate") for frame in (before, after)]
         most = max(1, _MOST_CELLS // (pair[0][0, 0].numel() // _STRIDE**2))
         parts = zip(pair[0].split(most), pair[1].split(most), strict=True)
-        half = self._device.type == "cuda"
         # The coordinates that RAFT adds its updates to stay in fp32: bf16 would round them to whole pixels.
-        with torch.autocast(self._device.type, torch.bfloat16, enabled=half):
+        with fast_autocast(self._device, overflows_float16=True):
             flow = torch.cat([self._network(*part, num_flow_updates=self._updates)[-1] for part in parts])
         return flow[..., :height, :width]

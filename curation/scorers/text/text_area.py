@@ -25,6 +25,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from curation.errors import CannotScore
+from curation.precision import fast_autocast
 from curation.scorers.text.craft_network import craft_on_cpu
 from curation.scoring.openvino_cpu import compiled_file
 from curation.weights.compat import module_alone
@@ -191,7 +192,7 @@ def _craft_by_torch(state: Mapping[str, Any], device: str) -> Callable[[NDArray[
     device_thread = ThreadPoolExecutor(1, "craft")
 
     def maps(images: NDArray[np.uint8]) -> NDArray[np.float32]:
-        with torch.inference_mode(), torch.autocast(mean.device.type, torch.bfloat16):
+        with torch.inference_mode(), fast_autocast(device):
             there = ((torch.from_numpy(images).to(device) - mean) / std).permute(0, 3, 1, 2)  # channels last in memory
             found: NDArray[np.float32] = network(there)[0].float().cpu().numpy()
         return found

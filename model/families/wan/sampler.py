@@ -11,7 +11,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from model._device import fast_dtype
+from curation.precision import fast_dtype
 from model.errors import SamplingError
 from model.families.wan.costs import sampling_bytes
 from model.families.wan.directory import published_like, size_multiple_of, usual_shape
@@ -78,7 +78,7 @@ class WanSampler:
         on_step: Callable[[int, Tensor], None] = lambda step, latents: None,
     ) -> Tensor:
         """Return frames (T, 3, H, W) on [-1, 1]. Raises SamplingError, or the error of a file that cannot be read."""
-        shape, dtype = self.shape_for(image), self.dtype or fast_dtype(self.device)
+        shape, dtype = self.shape_for(image), self.dtype or fast_dtype(self.device, overflows_float16=True)
         settings = self.settings_for(shape).overridden(negative_prompt=negative_prompt)
         first = None if image is None else read_image(image, (shape.width, shape.height))
         is_changed = tuple(self.loras) != self._loras_in_use

@@ -83,7 +83,7 @@ def is_from_another_rank(error: BaseException) -> bool:
     """Return whether this is what a rank sees when another one has gone. A broken network looks the same."""
     cause = error.__cause__ if isinstance(error, CheckpointProblem) else error
     text = str(cause).partition("\n")[0].lower()
-    if isinstance(cause, dist.DistBackendError):
+    if isinstance(cause, dist.DistBackendError) or (type(cause) is RuntimeError and "nccl" in text):
         return any(words in text for words in _OF_A_PEER)
     if isinstance(error, RankLost) or isinstance(cause, dist.DistError):
         return True

@@ -33,6 +33,8 @@ _TIMEOUT = timedelta(minutes=30)
 def process_group(*, threads: int, cpu: bool = False) -> Iterator[Ranks]:
     """Join the group that torchrun (or Ray Train) describes in the environment, or make one of this process alone.
 
+    It is gloo's, also on GPUs. NCCL starts with a stage's mesh, when the run has a record and is watched for hangs.
+
     Args:
         cpu: leave the GPUs alone.
     """
@@ -56,13 +58,13 @@ def _group(threads: int, cpu: bool) -> Iterator[Ranks]:
     cuda = device.type == "cuda"
     if cuda:
         torch.cuda.set_device(device)
+    torch.set_float32_matmul_precision("high" if cuda else "highest")
     made = not dist.is_initialized()
     if made:
-        backend = backend_for(has_gpus=cuda)
         if int(os.environ.get("WORLD_SIZE", "1")) > 1:
-            _join(backend)
+            _join()
         else:
-            dist.init_process_group(backend, store=dist.HashStore(), rank=0, world_size=1)
+            dist.init_process_group("gloo", store=dist.HashStore(), rank=0, world_size=1)
     world = dist.get_world_size()
     if cuda and world > 1:
         allow_locked_memory()
@@ -83,12 +85,7 @@ def _group(threads: int, cpu: bool) -> Iterator[Ranks]:
             dist.destroy_process_group()
 
 
-def backend_for(*, has_gpus: bool) -> str:
-    """Return the backend of every launcher. Under plain `nccl`, later groups would time out after 10 minutes."""
-    return "cpu:gloo,cuda:nccl" if has_gpus else "gloo"
-
-
-def _join(backend: str) -> None:
+def _join() -> None:
     """Form the group that the environment describes."""
     store, rank, world = _rendezvous()
     store.set_timeout(_TIMEOUT)
@@ -98,7 +95,7 @@ def _join(backend: str) -> None:
     if not _is_on_one_machine():
         listen_for_ranks(store, rank, world, os.environ["MASTER_ADDR"])
         check_ports(store, rank, world)
-    dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=_TIMEOUT)
+    dist.init_process_group("gloo", store=store, rank=rank, world_size=world, timeout=_TIMEOUT)
 
 
 def _rendezvous() -> tuple[dist.Store, int, int]:

@@ -24,8 +24,11 @@ STALL_S = 120.0
 """A rank that keeps the others waiting for this long is named, and again after each such period. It is also the
 shortest default limit of a hang."""
 LOADING = "loading data"
+STARTING_NCCL = "starting NCCL"
+_NCCL_START_S = 600.0  # thousands of ranks take minutes, and NCCL's own timeout does not cover its start
+_NCCL_ADVICE = ". NCCL_DEBUG=INFO shows the network interface that it tries, and NCCL_SOCKET_IFNAME chooses another"
 _STEPS_PER_HANG = 10  # the default limit, in the stage's longest steps
-_UNTIMED_S = 3600.0  # for what no step has measured; NCCL's own timeout does not cover its start
+_UNTIMED_S = 3600.0  # for what no step has measured
 _BEAT_S = 1.0
 _BEATS_PER_STALL = 12  # at least
 _BEATS_TO_ANSWER = 4  # a rank that lives has published again after so many
@@ -221,7 +224,7 @@ class StallWatch:
             if max(silent_s.values()) >= self.limit_s or (self._ranks.first and still_s >= self._allowed_s(reports)):
                 self._end(self._diagnose(still_s, silent) if self._speaks else None)
                 return
-            if still_s - named_at_s >= STALL_S and self._speaks and (silent or self._behind()):
+            if still_s - named_at_s >= STALL_S and self._speaks and self._is_suspicious(silent):
                 named_at_s = still_s
                 log.error("%s. `py-spy dump --pid PID` there shows its stack", self._diagnose(still_s, silent).cause)
 
@@ -231,7 +234,13 @@ class StallWatch:
             return self.limit_s + 2 * faults.PATIENCE_S  # a read gives up by itself, and then the ranks can save
         if all(each.is_timed for each in reports):
             return self.limit_s
-        return max(self.limit_s, _UNTIMED_S) if self._ranks.world > 1 else float("inf")
+        if self._ranks.world == 1:
+            return float("inf")
+        is_starting_nccl = any(each.activity == STARTING_NCCL for each in reports)
+        return max(self.limit_s, _NCCL_START_S if is_starting_nccl else _UNTIMED_S)
+
+    def _is_suspicious(self, silent: list[int]) -> bool:
+        return bool(silent or self._behind()) or self.activity == STARTING_NCCL
 
     def _behind(self) -> list[int]:
         furthest = max(each.marks for each in self._reports)
@@ -245,7 +254,8 @@ class StallWatch:
             return self._stall(opening, silent, "does not respond")
         if behind := self._behind():
             return self._stall(opening, behind, f"is still {self._reports[behind[0]].activity}")
-        return Stall(f"{opening}every rank is still {self._own.activity}")
+        advice = _NCCL_ADVICE if self.activity == STARTING_NCCL else ""
+        return Stall(f"{opening}every rank is still {self.activity}{advice}")
 
     def _stall(self, opening: str, ranks: list[int], state: str) -> Stall:
         reports = dict(zip(self._watched, self._reports, strict=True))

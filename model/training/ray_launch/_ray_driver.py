@@ -35,7 +35,6 @@ from model.training.launch import failures
 from model.training.launch.failures import Interrupted
 from model.training.launch.history import FAULTS_OF_A_BAD_HOST, Fault, History, Position
 from model.training.launch.network import HostUnreachable
-from model.training.launch.ranks import backend_for
 from model.training.launch.signals import StopRequest
 from model.training.output_lock import RUN_ID
 from model.training.ray_launch._ray_backend import NodeAddressConfig, PermanentError, RankOrder, run_rank
@@ -186,7 +185,7 @@ class Driver:
         order = RankOrder(render(self._config), not has_gpus, self._launch, self._retries, link, self._measures)
         return TorchTrainer(
             lambda: run_rank(order),
-            torch_config=NodeAddressConfig(backend=backend_for(has_gpus=has_gpus)),
+            torch_config=NodeAddressConfig(backend="gloo"),
             scaling_config=ScalingConfig(
                 num_workers=attempt.placement.workers,
                 use_gpu=has_gpus,

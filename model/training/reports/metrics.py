@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import torch
 
+from curation.gpu_peaks import peak_of
 from curation.plural import plural
 from curation.runs.files import METRICS
 from model.data.dataset import ClipDataset
@@ -29,12 +30,6 @@ from model.training.step.layout import Layout
 log = logging.getLogger("clipmill.train")
 _PROGRESS_EVERY_S = 10.0
 
-# Dense bf16 peak of one device, TFLOP/s, as the vendors state it (without sparsity).
-PEAK_TFLOPS = {
-    "H200": 989.0, "H100 PCIe": 756.0, "H100": 989.0, "GH200": 989.0, "B200": 2250.0, "A100": 312.0, "A800": 312.0,
-    "L40S": 362.0, "A10G": 70.0, "RTX 4090": 165.2, "RTX 3090": 71.0, "V100": 125.0,
-}  # fmt: skip
-
 
 def peak_tflops(device: torch.device, configured: float | None) -> float | None:
     """Peak of the device: as configured, or known by name; None where it is not known (then there is no MFU)."""
@@ -42,8 +37,7 @@ def peak_tflops(device: torch.device, configured: float | None) -> float | None:
         return configured
     if device.type != "cuda":
         return None
-    name = torch.cuda.get_device_name(device)
-    return next((peak for known, peak in PEAK_TFLOPS.items() if known in name), None)
+    return peak_of(torch.cuda.get_device_name(device))
 
 
 class SigmaBuckets:

@@ -16,9 +16,6 @@ from model.training.run_file.config_file import ConfigError
 from model.training.step.encoding import BatchEncoder
 from model.training.step.gradients import Gradients
 
-_ATTENTION_KERNELS = [SDPBackend.FLASH_ATTENTION, SDPBackend.EFFICIENT_ATTENTION, SDPBackend.MATH]
-"""Not cuDNN's, whose backward pass can give NaN (https://github.com/pytorch/pytorch/issues/196678)."""
-
 
 @dataclass
 class RankResult:
@@ -44,6 +41,8 @@ class Passes:
     """Of each micro-batch, from `micro_batches`. A place beyond the global batch is padding, and has no weight."""
     flops_of: Callable[[Any], float] | None
     """Of an encoded batch. None where the device's peak is not known: counting takes seconds, and serves only MFU."""
+    kernels: list[SDPBackend]
+    """For attention, in the order of preference."""
 
     def run(self, batches: Iterator[list[TrainingSample]]) -> RankResult:
         """Leave the gradient of the global batch's mean loss in `gradients`. Takes one of `batches` for each pass."""
@@ -56,7 +55,7 @@ class Passes:
             batch = self.encoder(loaded)
             self.gradients.begin_micro_step(is_last=number == len(self.places))
             counted = int((places < self.global_batch).sum())  # padding comes last
-            with sdpa_kernel(_ATTENTION_KERNELS):  # the backward pass computes blocks again
+            with sdpa_kernel(self.kernels, set_priority=True):  # the backward pass computes blocks again
                 each = self.losses_of(batch)
                 if each.shape != (len(loaded),):
                     raise ConfigError(f"model.family: `losses` gave {tuple(each.shape)}, not one loss for each sample")

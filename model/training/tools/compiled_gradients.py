@@ -1,4 +1,7 @@
-"""Compare compiled with uncompiled gradients on a real micro-batch. A wrong kernel raises no error."""
+"""Compare a real micro-batch's gradients with those of plain kernels: no compiler, and no cuDNN in attention.
+
+A wrong kernel raises no error.
+"""
 
 import math
 from dataclasses import replace
@@ -7,9 +10,11 @@ from typing import NamedTuple
 import torch
 import torch.distributed as dist
 from torch import Tensor
+from torch.nn.attention import SDPBackend
 
 from model.data.sample import TrainingSample
 from model.training.stage import StageTrainer
+from model.training.step.attention_kernels import WITHOUT_CUDNN
 from model.training.step.optimizers import local
 
 _TOLERANCE = 0.3  # for wrong kernels, not for the rounding of bfloat16, which test_training_device.py prints
@@ -26,9 +31,11 @@ class GradientDifference(NamedTuple):
 
 def compare_gradients(trainer: StageTrainer, batch: list[TrainingSample]) -> GradientDifference:
     """Run the micro-batch both ways. All ranks call this together, and it changes no weight."""
-    compiled = {name: gradient.to("cpu", copy=True) for name, gradient in _gradients(trainer, batch).items()}
+    fast = _gradients(trainer, batch, trainer.passes.kernels)
+    compiled = {name: gradient.to("cpu", copy=True) for name, gradient in fast.items()}
+    del fast
     with torch.compiler.set_stance("force_eager"):
-        plain = _gradients(trainer, batch)
+        plain = _gradients(trainer, batch, WITHOUT_CUDNN)
     squares = torch.zeros(2, len(plain), dtype=torch.float64)
     for place, (name, gradient) in enumerate(plain.items()):
         expected = gradient.cpu().double()
@@ -39,9 +46,9 @@ def compare_gradients(trainer: StageTrainer, batch: list[TrainingSample]) -> Gra
     return _judge(list(plain), errors, norms)
 
 
-def _gradients(trainer: StageTrainer, batch: list[TrainingSample]) -> dict[str, Tensor]:
+def _gradients(trainer: StageTrainer, batch: list[TrainingSample], kernels: list[SDPBackend]) -> dict[str, Tensor]:
     """Return this rank's part of each gradient. A parameter that the pass has not used gets a zero."""
-    replace(trainer.passes, places=trainer.passes.places[:1], flops_of=None).run(iter([batch]))
+    replace(trainer.passes, places=trainer.passes.places[:1], flops_of=None, kernels=kernels).run(iter([batch]))
     trainer.gradients.clip(math.inf)  # which hands the replicated parameters their sums
     return {name: torch.zeros(()) if p.grad is None else local(p.grad) for name, p in trainer.trained.items()}
 

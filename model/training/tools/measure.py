@@ -21,8 +21,8 @@ import torch
 import torch.distributed as dist
 
 from model.data.loader import load_batches
-from model.training._checks import stage_folder
-from model.training._groups import Ranks
+from model.training._checks import stage_folder, suited_to_gpus
+from model.training._groups import Ranks, backend_for
 from model.training._output import file_sizes, output_folder, remove_empty_folders, remove_files, write_file
 from model.training.family import Family, starting_point
 from model.training.launch.ranks import process_group
@@ -30,6 +30,7 @@ from model.training.reports.metrics import peak_memory, sample_cost
 from model.training.run import prepare
 from model.training.run_file.config import TrainConfig, data_of
 from model.training.stage import StageTrainer
+from model.training.step.attention_kernels import WITHOUT_CUDNN
 from model.training.step.layout import Hardware
 from model.training.tools.bottleneck import Links, Measurement, StageTimes, describe_machines
 from model.training.tools.compiled_gradients import compare_gradients
@@ -49,7 +50,7 @@ def measure(config: TrainConfig, *, cpu: bool = False) -> dict[str, Any] | None:
     with process_group(threads=config.compute.threads, cpu=cpu) as ranks:
         if not ranks.first:
             log.setLevel(logging.ERROR)
-        torch.set_float32_matmul_precision("high" if ranks.device.type == "cuda" else "highest")  # as in a run
+        config = suited_to_gpus(config, ranks)
         hardware = Hardware.of(ranks, 0, None)
         links = _links(hardware.nodes, ranks)
         names = [secrets.token_hex(4)]
@@ -96,7 +97,8 @@ def _measure_stage(config: TrainConfig, number: int, previous: Family | None, ra
     log.info("%s: timing %d steps and a checkpoint", stage.name, _TIMED)
     step_s, waited_s, batch = _time_steps(trainer)
     memory_gib = _slowest(ranks, peak_memory(ranks.device) / 2**30)  # before an uncompiled pass raises it
-    compiled_gradients = compare_gradients(trainer, batch) if layout.compute.compile else None
+    has_fast_kernels = layout.compute.compile or passes.kernels != WITHOUT_CUDNN
+    compiled_gradients = compare_gradients(trainer, batch) if has_fast_kernels else None
     optimizer_s = _seconds(ranks, trainer.optimizer.step)
     pause_s = _seconds(ranks, lambda: trainer.checkpoints.save(1, trainer.state(), trainer.settings(), 0))
     save_s = pause_s + _seconds(ranks, trainer.checkpoints.wait)
@@ -169,7 +171,8 @@ def _rate_gb_s(groups: list[list[int]], ranks: Ranks) -> float | None:
     size = max(map(len, groups))
     if size == 1:
         return None
-    group, _ = dist.new_subgroups_by_enumeration(groups)  # type: ignore[no-untyped-call]
+    backend = backend_for(ranks.device.type)
+    group, _ = dist.new_subgroups_by_enumeration(groups, backend=backend)  # type: ignore[no-untyped-call]
     message = torch.zeros(_GPU_MESSAGE if ranks.device.type == "cuda" else _CPU_MESSAGE, device=ranks.device)
     seconds = min(_seconds(ranks, lambda: dist.all_reduce(message, group=group)) for _ in range(_WARM_UP + _TIMED))
     dist.destroy_process_group(group)  # its buffers take GPU memory

@@ -26,6 +26,7 @@ from curation.clips.mask import MASK
 from curation.dataset import shard_summary
 from curation.dataset.copies import LATENTS_NOTE, clips_in_latents, note_copy
 from curation.plural import agreeing, plural
+from curation.precision import fast_dtype
 from curation.storage.storage import Storage
 from curation.storage.tars import TarWriter
 from model._device import default_device
@@ -178,6 +179,8 @@ class _Cache:
     ) -> None:
         self.counts = Counter[str]()
         self._compute, self._stage, self._device = config.compute, stage, device
+        if fast_dtype(device) == torch.float16:  # a card without bfloat16
+            self._compute = replace(self._compute, frozen_precision="fp32")
         self._rank, self._world = rank_and_world
         self._family, self._hash = family, autoencoder_hash(family.autoencoder)
 

@@ -1,5 +1,6 @@
 """The processes that decode: they change no sample, and end with the trainer."""
 
+import gc
 import multiprocessing
 import os
 import signal
@@ -34,6 +35,31 @@ def test_samples_are_the_same_on_any_ranks_and_workers_and_after_a_resume(
             assert (sample.key, sample.caption, sample.fps) == (other.key, other.caption, other.fps)
             assert np.array_equal(sample.frames, other.frames)
     assert sorted(expected) == [0, 1, 2, 3], "steps 1 and 2 were loaded, once"
+
+
+def test_a_decoding_process_frees_none_of_the_trainers_garbage(tmp_path: Path) -> None:
+    """On a GPU it may hold a CUDA event, and freeing that after a fork aborts the process."""
+
+    class Collecting:
+        plan = SimpleNamespace(global_batch=1)
+
+        def __getitem__(self, where):
+            return gc.collect()
+
+    class Garbage:
+        def __del__(self):
+            (tmp_path / str(os.getpid())).touch()
+
+    gc.disable()
+    try:
+        garbage = Garbage()
+        garbage.cycle = garbage
+        del garbage
+        assert len(list(load_batches(Collecting(), first_step=0, last_step=1, micro_batch=1, workers=1))) == 1
+    finally:
+        gc.enable()
+    gc.collect()
+    assert [path.name for path in tmp_path.iterdir()] == [str(os.getpid())]
 
 
 def test_decoding_processes_leave_stopping_to_the_trainer(shards: Path) -> None:

@@ -10,7 +10,6 @@ import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
-from model._device import fast_dtype
 from model.families.wan.costs import sampling_bytes
 from model.families.wan.directory import published_like
 from model.families.wan.family import Wan
@@ -173,12 +172,6 @@ def test_sampling_offloads_only_what_does_not_fit(tmp_path, monkeypatch, name, c
     print(f"\n{name}: {size / GIB:.1f} GiB a transformer, and {working / GIB:.1f} GiB to sample")
     model.prepare_for_sampling(torch.device("meta"), working_bytes=working)
     assert len(on_the_host) == offloaded
-
-
-@pytest.mark.parametrize(("capability", "dtype"), [((7, 5), torch.float32), ((8, 0), torch.bfloat16)])
-def test_wan_samples_in_bfloat16_on_a_gpu_that_has_it(monkeypatch, capability, dtype):
-    monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: capability)
-    assert (fast_dtype(torch.device("cuda")), fast_dtype(torch.device("cpu"))) == (dtype, torch.float32)
 
 
 def test_a_model_of_all_weights_is_estimated_with_its_text_encoder(tmp_path):

@@ -10,6 +10,7 @@ import pytest
 import torch.distributed as dist
 from torch._inductor.runtime.cache_dir_utils import default_cache_dir
 
+from model.training._groups import backend_for
 from model.training.launch import ranks as _rdma
 from model.training.launch.failures import describe, is_permanent
 from model.training.launch.network import (
@@ -20,7 +21,7 @@ from model.training.launch.network import (
     listening_address,
     raise_if_blocked,
 )
-from model.training.launch.ranks import _TIMEOUT, backend_for, process_group
+from model.training.launch.ranks import _TIMEOUT, process_group
 from model.training.ray_launch._ray_driver import forwarded_variables
 
 
@@ -68,7 +69,7 @@ def test_ranks_on_ray_get_the_users_settings_and_not_those_of_the_drivers_host(m
 
 
 def test_the_groups_of_replicas_on_gpus_get_the_timeout_of_the_run():
-    assert dist.distributed_c10d._get_default_timeout(dist.Backend(backend_for(has_gpus=True))) == _TIMEOUT
+    assert dist.distributed_c10d._get_default_timeout(dist.Backend(backend_for("cuda"))) == _TIMEOUT
 
 
 def test_ranks_on_one_machine_use_loopback_and_hand_that_to_no_later_run(monkeypatch):

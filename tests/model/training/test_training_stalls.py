@@ -20,9 +20,9 @@ from tests.model.training.training_runs import finish, signal_when, start, write
 REASON = "socketPollConnect: connect returned No route to host"
 
 
-def nccl_error(kind):
+def nccl_error(kind, error_type=RuntimeError):
     stack = "Exception raised from create at NCCLUtils.cpp:93 (most recent call first):\nframe #0: c10::Error"
-    return DistBackendError(f"NCCL error in: NCCLUtils.cpp:93, {kind}\nA call failed.\nLast error:\n{REASON}\n{stack}")
+    return error_type(f"NCCL error in: NCCLUtils.cpp:93, {kind}\nA call failed.\nLast error:\n{REASON}\n{stack}")
 
 
 def train_with_a_network_error(config, environment, log):
@@ -57,6 +57,32 @@ def test_a_network_error_is_printed_and_recorded_and_its_consequences_are_not(tm
 
 def test_a_ranks_own_error_of_nccl_keeps_its_reason():
     assert describe(nccl_error("unhandled system error")).endswith(f"Last error: {REASON}")
+
+
+@pytest.mark.parametrize("error_type", [RuntimeError, DistBackendError])
+def test_a_lost_peer_is_known_by_nccls_words_in_either_type(error_type):
+    assert is_from_another_rank(nccl_error("remote process exited or there was a network error", error_type))
+    assert not is_from_another_rank(nccl_error("unhandled system error", error_type))
+
+
+def train_while_nccl_hangs(config, environment, log):
+    def hang(*_, attempt, **__):
+        attempt.watch.mark(stalls.STARTING_NCCL)
+        threading.Event().wait()
+
+    stalls.STALL_S, stalls._NCCL_START_S = 2.0, 3.0
+    pytest.MonkeyPatch().setattr("model.training.run.prepare", hang)
+    training_runs.train(config, environment, log)
+
+
+@pytest.mark.xdist_group("ranks")
+def test_a_hang_while_nccl_starts_ends_the_attempt_with_advice(tmp_path, shards, monkeypatch):
+    monkeypatch.setattr(training_runs, "train", train_while_nccl_hangs)
+    config = write_config(tmp_path / "run.yaml", tmp_path / "run", shards)
+    assert finish(start(config, 2, tmp_path / "log")) == [75, 75]
+    cause = json.loads((tmp_path / "run/fault.json").read_text())["cause"]
+    assert "every rank is still starting NCCL" in cause
+    assert "NCCL_SOCKET_IFNAME" in cause
 
 
 def train_with_a_stall(config, environment, log):

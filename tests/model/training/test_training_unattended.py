@@ -15,7 +15,6 @@ import torch
 from model.data.dataset import ClipDataset
 from model.data.shards import SampleError
 from model.diffusion.loss import DiffusionLoss
-from model.training.checkpoints import checkpoint
 from model.training.checkpoints.checkpoint import Checkpointer
 from model.training.checkpoints.manifest import CheckpointProblem, steps_in
 from model.training.launch import stalls
@@ -25,6 +24,7 @@ from model.training.launch.signals import StopRequest, stop_on_signal
 from model.training.reports.metrics import Metrics
 from model.training.run import run
 from model.training.run_file.config import RecoveryConfig
+from model.training.save_schedule import SaveSchedule
 from model.training.stage import StageTrainer
 from model.training.step import bad_updates
 from model.training.step.bad_updates import BadUpdates
@@ -176,7 +176,8 @@ def test_checkpoints_by_elapsed_time_do_not_push_out_the_others(tmp_path, shards
 
 def test_the_default_interval_follows_the_time_of_a_checkpoint(tmp_path, shards):
     checkpoints = Checkpointer.__new__(Checkpointer)
-    planned = checkpoint.SaveSchedule(checkpoints, config_of(tmp_path, shards).saving, print, print)
+    config = config_of(tmp_path, shards)
+    planned = SaveSchedule(checkpoints, config.saving, config.stages[0], print)
     for checkpoints.save_s, interval_s in [(None, 60), (1.0, 60), (45.0, 900)]:
         assert planned.interval_s == interval_s
 
