@@ -9,14 +9,14 @@
 #   make sequences     the same for the state machine that changes datasets
 #   make test-long     those, and the tests marked long: sweeps, a two-node cluster whose processes are killed, other
 #                      people's trainers, and large models from the Hugging Face hub; with FOLDER=…, only its long tests
-#   make test-gpu      models, a job and training on this machine's GPUs, with a report (test-results/gpu.txt)
+#   make test-gpu      time a job, training and sampling on this machine's GPU (test-results/gpu.txt); without one, tiny
 #   make coverage      the lines and branches that no test of CI reaches (test-results/coverage/)
 #   make docs          the manual as a site with search (build/site/); fails on a broken link
 #   make format        apply the code style
 #   TORCH=cuda make …  use the GPU, with unpinned versions
 
 PYTHON ?= python$(shell cat .python-version)
-TORCH ?= $(if $(filter test-gpu,$(MAKECMDGOALS)),cuda,cpu)
+TORCH ?= $(if $(and $(filter test-gpu,$(MAKECMDGOALS)),$(shell nvidia-smi -L 2>/dev/null | grep ^GPU)),cuda,cpu)
 FOLDER :=
 COVERED := quick,ci
 VERSIONS ?= newest
@@ -127,11 +127,9 @@ fast: setup system models
 test-install: setup system models
 	@$(TESTING) $(if $(FIND),UV_FIND_LINKS=$(FIND)) $(BIN)/python -m tests.deploy.fresh_install $(VERSIONS)
 
-# The check comes first, since setting up for CUDA downloads gigabytes.
-test-gpu:
-	@nvidia-smi -L 2>/dev/null || { echo "No GPU was found, so nothing was tested: make test-gpu needs one that nvidia-smi lists." >&2; exit 2; }
-	@$(MAKE) --no-print-directory TORCH=$(TORCH) setup models
-	@$(TESTING) $(BIN)/python -m tests.on_gpu
+test-gpu: setup
+	@PYTHONDONTWRITEBYTECODE= RAY_USAGE_STATS_ENABLED=0 HF_HUB_OFFLINE=1 $(BIN)/python -m tests.on_gpu
+	@$(TOOK)
 
 test-long:
 	@$(MAKE) --no-print-directory --keep-going -j 1 long-tests $(if $(FOLDER),,properties sequences)

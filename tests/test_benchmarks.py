@@ -46,7 +46,6 @@ SMOKE_RUNS = {
     "cpu_models VIDEOS --clips 1": "rank correlation",
     "cuts --dataset films --root VIDEOS --detectors cascade,adaptive": "| all | cascade |",
     "delivery VIDEOS work": "PSNR",
-    "device_models --device cpu --size tiny --clips 1": "clips/s",
     "duplicates work make search check --clips 2000": "of the exact search",
     "edit_sweep SHOT work --part tuning --edits ticker": "| still | 2 | 2 |",
     "encoders VIDEOS/a.mp4": "stored edges",

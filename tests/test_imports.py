@@ -21,9 +21,9 @@ FRONT_ENDS = "api dashboard service commands"
 """The layers of `pipelines`, from the bottom. So the core imports no feature."""
 FOLDERS = {
     "curation": (
-        "version machine watchdog environment own_packages ray_usage gpu plural url_secrets advice addresses "
-        "errors images bounded_json data_files stored_records weights fetch storage lists video cuts clips "
-        "scoring scorers dataset rules source stored_clip cluster runs"
+        "version machine watchdog environment own_packages ray_usage gpu gpu_peaks precision plural url_secrets "
+        "advice addresses errors images bounded_json data_files stored_records weights fetch storage lists "
+        "video cuts clips scoring scorers dataset rules source stored_clip cluster runs"
     ),
     # The other actors come after these.
     "workers": "cpu_clock wire child node_check ledger tasks rendering "
@@ -40,7 +40,7 @@ CATALOG = "words dataset tables migrations inputs transaction outputs rows score
 """The same inside `pipelines.catalog`."""
 TRAINING = (
     "migrations _groups run_file output_lock _output stage_data step family checkpoints launch reports _adapters "
-    "stage export validation _captions _checks run tools ray_launch"
+    "save_schedule stage export validation _captions _checks run tools ray_launch"
 )
 """The same inside `model.training`."""
 OF_NO_MODEL = (

@@ -39,6 +39,7 @@ jobs:
           - test-ci FOLDER=model
           - test-ci FOLDER=pipelines
           - test-ci FOLDER="deploy networks outside_trainers stored workers test_*.py"
+          - test-gpu
           - test-install VERSIONS=short
           - docs
           - lint-workflow

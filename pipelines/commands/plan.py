@@ -7,12 +7,16 @@ import click
 from rich.console import Console
 from rich.table import Table
 
+from curation.gpu_peaks import PEAK_TFLOPS
 from curation.plural import plural
 from pipelines.catalog.words.formatting import count, counted, size
 from pipelines.commands.curate import refuse
-from pipelines.job.plan import HOURS_PER_YEAR, CorpusPlan, Node, PlanError, make_plan, measured
+from pipelines.job.plan import HOURS_PER_YEAR, CorpusPlan, Node, make_plan
+from pipelines.job.rates import PlanError, Rates, measured, with_estimates
 from pipelines.spec import SpecError, read_spec
 from pipelines.spec.presets import with_preset
+
+_UNBALANCED = 1.5  # times the balanced plan's hours, from which the spec's actors are the limit
 
 
 class _Number(click.FloatRange):
@@ -39,6 +43,10 @@ class _Number(click.FloatRange):
 )
 @click.option("--node-cpus", type=_Number(1, 1e5), default=16.0, show_default=True, help="CPUs per node.")
 @click.option("--node-gpus", type=_Number(0, 1e5), default=0.0, show_default=True, help="GPUs per node.")
+@click.option(
+    "--gpu", "card", type=click.Choice(list(PEAK_TFLOPS), case_sensitive=False), default="H100", show_default=True,
+    metavar="NAME", help="Card for which models are estimated that have run on no GPU, such as L4 or A100.",
+)  # fmt: skip
 @click.option("--gpu-memory", type=_Number(1, 1e5), metavar="GB", help="Memory of one GPU; by default, enough.")
 @click.option("--price", type=_Number(0, 1e9), help="Price of one node per hour.")
 @click.option(
@@ -48,15 +56,18 @@ class _Number(click.FloatRange):
     help="Price of a million input tokens and of a million output tokens at the caption server.",
 )
 @click.option("--header-crop/--no-header-crop", default=None, help="Replaces shards.header_crop of SPEC.")
+@click.option("--details", is_flag=True, help="Also print each stage and step.")
 def plan_command(
     spec: str, sample: str, decision: str | None, years: float | None, hours: float | None, nodes: int | None,
     days: float | None, node_cpus: float, node_gpus: float, price: float | None,
-    token_price: tuple[float, float] | None, gpu_memory: float | None = None, header_crop: bool | None = None,
+    token_price: tuple[float, float] | None, card: str, gpu_memory: float | None, header_crop: bool | None,
+    details: bool,
 ) -> None:  # fmt: skip
     """Estimate the time, nodes and cost of curating a corpus with SPEC, and name the bottleneck.
 
-    The rates come from a dataset that the same SPEC has made of a sample of the corpus. With --decision, the models are
-    planned as `clipmill score --decision` runs them: only on the clips that it keeps.
+    The rates come from a dataset that was curated from a sample of the corpus. Models that have run on no GPU there are
+    estimated from their arithmetic. With --decision, the models are planned as `clipmill score --decision` runs them:
+    only on the clips that it keeps.
     """
     from pipelines.catalog.dataset import Dataset, DatasetError
 
@@ -73,12 +84,16 @@ def plan_command(
             shards = job.shards.model_copy(update={"header_crop": "on" if header_crop else "off"})
             job = job.model_copy(update={"shards": shards})
         rates = measured(job, Dataset(sample), decision)
+        if node_gpus:
+            rates = with_estimates(job, rates, PEAK_TFLOPS[card])
         found = make_plan(job, rates, video_hours, node, nodes=nodes, within_h=within_h)
     except (PlanError, SpecError, DatasetError, OSError) as error:
         refuse(str(error))
-    show(found, rates.video_s, decision)
-    for stage, (scored, wanted) in rates.scaled.items():
-        click.echo(f"{stage}: scored {counted(scored, 'clip')} of the sample, and is planned for {count(wanted)}")
+    click.echo(f"time   {_time(found)}\ncost   {_cost(found)}\nlimit  {_limit(found)}\nuses   {_use(found)}")
+    if rates.estimated:
+        click.echo(f"estimated for the {card} from the models' arithmetic, not measured: {', '.join(rates.estimated)}")
+    if details:
+        _show_details(found, rates)
     if within_h is not None and found.total_hours > within_h:
         click.echo(
             f"warning: the work of single processes does not fit into {plural(within_h / 24, 'day')}, "
@@ -86,9 +101,51 @@ def plan_command(
         )
 
 
-def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
-    """Print a plan."""
+def _time(plan: CorpusPlan) -> str:
+    return f"{_span(plan.total_hours)} for {count(plan.video_hours)} h of video, on {plural(plan.nodes, 'node')}"
+
+
+def _cost(plan: CorpusPlan) -> str:
+    parts = [] if plan.total_cost is None else [f"{count(plan.total_cost)} for the nodes"]
+    if plan.tokens_cost is not None:
+        parts.append(f"{count(plan.tokens_cost)} for tokens")
+    parts.append(f"{count(plan.all_cpu_hours)} CPU hours")
+    if plan.gpu_hours:
+        parts.append(f"{count(plan.gpu_hours)} GPU hours")
+    return f"{', '.join(parts)}, {size(round(sum(plan.disk)))} of storage"
+
+
+def _limit(plan: CorpusPlan) -> str:
+    slowest = next(group for group in plan.groups if group.name == plan.bottleneck)
+    if plan.hours > _UNBALANCED * plan.balanced_hours:
+        key = _KEYS.get(slowest.name, f"resources.scorers.{slowest.name}.actors")
+        advice = f"set {key} to {slowest.balanced}" if not slowest.gpu_hours else f"set {key} to auto"
+        return f"the spec's actors for {slowest.name}: first {advice}, or it takes {_span(plan.hours)}"
+    if plan.driver_hours > plan.balanced_hours:
+        return "the driver, which commits each video; more nodes do not help"
+    if plan.balanced_hours > plan.cpu_hours / plan.cpus:
+        largest = max(plan.groups, key=lambda group: group.gpu_hours)
+        return f"the GPUs: {largest.gpu_hours / plan.gpu_hours:.0%} of their time goes to {largest.name}"
+    largest = plan.groups[0]
+    work = "decoding, cutting and scoring" if largest.name == "sources" else largest.name
+    return f"the cores: {largest.cpu_hours / plan.cpu_hours:.0%} of their time goes to {work}"
+
+
+def _use(plan: CorpusPlan) -> str:
+    cores = f"{count(math.ceil(plan.cpu_hours / plan.balanced_hours))} of {counted(round(plan.cpus), 'core')}"
+    if plan.partitions > 1:
+        cores += f" in {plan.partitions} partitions"
+    if not plan.gpus:
+        return cores
+    if not plan.gpu_hours:
+        return f"{cores} and none of {counted(round(plan.gpus), 'GPU')}: no model of this job runs on one"
+    gpus = f"{count(math.ceil(plan.gpu_hours / plan.balanced_hours))} of {counted(round(plan.gpus), 'GPU')}"
+    return f"{cores} and {gpus}; {count(math.ceil(plan.cpu_hours / plan.gpu_hours))} cores keep one GPU busy"
+
+
+def _show_details(plan: CorpusPlan, rates: Rates) -> None:
     console = Console(highlight=False)
+    console.print()
     table = Table("actors of", "stages", "CPU h", "fraction", "actors", "alone", "balanced", box=None)
     for column in table.columns[2:]:
         column.justify, column.no_wrap = "right", True
@@ -99,34 +156,23 @@ def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
     console.print(table)
     console.soft_wrap = True  # a narrow terminal must not part a number from its unit
     console.print()
-    after_hours = sum(step.cpu_hours for step, _ in plan.after)
-    total = f"{count(plan.video_hours)} h of video, {count(plan.cpu_hours + after_hours)} CPU hours"
-    console.print(f"projection: {total}, by the rates of {video_s / 3600:.2f} h of video")
+    console.print(f"projection         by the rates of {rates.video_s / 3600:.2f} h of video")
+    after_hours = plan.all_cpu_hours - plan.cpu_hours
     console.print(f"CPU hours          {count(plan.cpu_hours)} in the actors, {count(after_hours)} after scoring")
     if on_gpus := [f"{group.name} {count(group.gpu_hours)}" for group in plan.groups if group.gpu_hours]:
         console.print(f"GPU hours          {', '.join(on_gpus)}")
-    elif plan.gpus:
-        console.print("GPU hours          not counted: the sample ran on no GPU. Curate it on one to plan with them.")
-    console.print(
-        f"as the spec is     {_span(plan.hours)} on {plural(plan.nodes, 'node')}; {plan.bottleneck} is the bottleneck"
-    )
-    if plan.hours > 1.5 * plan.balanced_hours:
-        actors = {group.name: group.balanced for group in plan.groups}[plan.bottleneck]
-        key = _KEYS.get(plan.bottleneck, f"resources.scorers.{plan.bottleneck}.actors")
-        console.print(f"                   first set {key} to {actors}")
     if plan.partitions > 1:
         console.print(f"partitions         {plan.partitions} at once (`curate --partition`), then `merge`")
     console.print()  # the rows from here on add up
-    console.print(f"actors as balanced {_span(plan.balanced_hours)}" + _price(plan))
+    console.print(f"actors as balanced {_span(plan.balanced_hours)}")
     if plan.driver_hours > plan.balanced_hours:
         console.print(f"waiting            {_span(plan.driver_hours - plan.balanced_hours)} for the driver to commit")
     for title, on_driver in (("in tasks", False), ("on one process", True)):
         for number, (step, hours) in enumerate(each for each in plan.after if each[0].on_driver == on_driver):
             work = "" if on_driver else f" ({count(round(step.cpu_hours))} CPU hours)"
             console.print(f"{'' if number else title:<19}{step.name}: {_span(hours)}{work}")
-    cost = "" if plan.total_cost is None else f", costs {count(plan.total_cost)}"
-    console.print(f"in all             {_span(plan.total_hours)}{cost}")
-    kept = "" if decision is None else f", kept by decision {decision}"
+    console.print(f"in all             {_span(plan.total_hours)}")
+    kept = "" if rates.decision is None else f", kept by decision {rates.decision}"
     made = f"{counted(round(plan.clips), 'clip')}, {count(plan.clip_hours)} h"
     console.print(f"comes out          {made}{kept}")
     console.print(f"storage            {size(round(sum(plan.disk)))}: {plan.disk}")
@@ -135,9 +181,10 @@ def show(plan: CorpusPlan, video_s: float, decision: str | None = None) -> None:
             f"                   the sample has no shards of {name}; export them, as cropped clips are larger"
         )
     if plan.tokens is not None:
-        cost = "" if plan.tokens_cost is None else f", cost {count(plan.tokens_cost)}"
         read, written = (count(round(number)) for number in plan.tokens)
-        console.print(f"captions' server   {read} tokens read, {written} written{cost}")
+        console.print(f"captions' server   {read} tokens read, {written} written")
+    for stage, (scored, wanted) in rates.scaled.items():
+        console.print(f"{stage}: scored {counted(scored, 'clip')} of the sample, and is planned for {count(wanted)}")
 
 
 _KEYS = {"text": "scores.text.actors", "sources": "resources.source_actors"} | {
@@ -151,8 +198,3 @@ def _span(hours: float) -> str:
     if hours < 1:
         return f"{60 * hours:.0f} min"
     return f"{hours / 24:.1f} days" if hours >= 48 else f"{hours:.1f} h"
-
-
-def _price(plan: CorpusPlan) -> str:
-    gpus = f", {plural(plan.gpus, 'GPU')}" if plan.gpus else ""
-    return gpus + ("" if plan.cost is None else f", costs {count(plan.cost)}")

@@ -44,6 +44,7 @@ class WanCosts(WeightCosts):
     """
 
     counts_activations = True
+    compile_s = 40.0  # all blocks are the same
 
     def __init__(
         self, stage: StageConfig, buckets: Sequence[Bucket], sizes: NetworkSizes, trained_share: float, model: WanModel,

@@ -25,7 +25,7 @@ FAMILIES = ("svd", "wan")
 AUTO = {
     "compute": (
         "micro_batch", "replicate", "reshard_after_forward", "defer_reduce", "checkpointing", "checkpointed_blocks",
-        "encode_chunk",
+        "encode_chunk", "compile",
     ),
     "data": ("workers", "prefetch"),
 }  # fmt: skip
@@ -278,7 +278,8 @@ class ComputeConfig:
     checkpointed_blocks: int | None = None
     """How many blocks `checkpointing` applies to, those with the largest activations first; null: all."""
     compile: bool = False
-    """torch.compile of each repeated block, and of the autoencoder. If that fails, the stage runs uncompiled."""
+    """torch.compile of each repeated block, and of the autoencoder. If that fails, the stage runs uncompiled.
+    `auto`: on a GPU, if the stage is long enough to gain by it."""
     exact: bool | None = None
     """Add gradients in the order of the samples, whatever the number of ranks, so that the result is the same to the
     last bit. Unset: on CPUs yes, on GPUs no."""

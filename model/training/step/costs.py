@@ -47,6 +47,8 @@ class StageCosts(ABC):
 
     counts_activations: ClassVar[bool] = True
     """Without them no layout can be chosen, and the keys of `compute` that are `auto` keep their defaults."""
+    compile_s: ClassVar[float] = 240.0
+    """About how long the compiler takes for one shape."""
     stage: StageConfig
     trained_share: float
     has_learned_autoencoder: bool

@@ -107,6 +107,7 @@ AT_MOST_WORKERS = "at most workers"
 """In `TrainConfig.auto`: a launcher has set `data.workers` to the cores that it reserves, and a stage may use fewer."""
 _FRAME_CPU_S = 0.1  # three times the cost at 720p (`training_feed loader`), which leaves room for larger sources
 _LEAST_SAMPLE_CPU_S = 0.5  # for a phone's photo, or a frame long after its keyframe
+_SAVED_BY_COMPILING = 0.4  # of the time of a sample's arithmetic
 _FEW_DECODERS = 4  # they also wait for a store
 _GPU_FILL, _CPU_FILL = 0.8, 0.5  # of the memory; the rest is for workspaces, fragmentation and NCCL, or for decoders
 _SHRINK = 0.85  # of the estimate, after a layout has run out of memory
@@ -237,6 +238,8 @@ class Planner:
         if exact or not workload.counts_activations:
             self._auto &= {"workers", "prefetch"}
         self._part = math.ceil(self._stage.global_batch / hardware.ranks)
+        if "compile" in self._auto:
+            self._given = replace(self._given, compile=self._is_worth_compiling())
 
     def best(self, budget: float, most_chunk: float = math.inf) -> Layout:
         """Return the best layout that needs at most `budget` bytes, or else the smallest."""
@@ -266,6 +269,13 @@ class Planner:
     def most_samples_per_s(self, micro_batch: int) -> float:
         """Return what one GPU takes at the assumed MFU."""
         return micro_batch / max(micro_batch * self.sample_s, LEAST_MICRO_STEP_S)
+
+    def _is_worth_compiling(self) -> bool:
+        """Each shape is compiled for itself. The casts of weights in fp8 cannot be compiled."""
+        if not self.hardware.has_gpus or stores_fp8(self._given, self._stage, self.hardware.ranks):
+            return False
+        saved_s = _SAVED_BY_COMPILING * self._stage.steps * self._part * self.sample_s
+        return saved_s > len(self.workload.largest_first) * self.workload.compile_s
 
     def _needed_decoders(self, compute: ComputeConfig) -> int:
         """Return how many keep up with a GPU. Each further one only holds decoded clips in the host's memory."""

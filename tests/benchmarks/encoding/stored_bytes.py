@@ -23,7 +23,8 @@ from model.data.shards import member_of
 from model.training.tools.recipe import recipe
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.join import join
-from pipelines.job.plan import Node, make_plan, measured
+from pipelines.job.plan import Node, make_plan
+from pipelines.job.rates import measured
 from pipelines.report.costs import bytes_in, disk_use
 from pipelines.spec.changes import resolve
 from tests.benchmarks.harness import new_parser, of_command, print_table

@@ -51,6 +51,20 @@ def test_shards_stay_within_a_node_where_that_sends_least(nodes, replicate):
     assert layout.compute.checkpointed_blocks == 0
 
 
+@pytest.mark.parametrize(
+    ("compute", "stage", "peak_tflops", "is_compiled"),
+    [
+        ("", "steps: 100000", 1e-3, True),
+        ("", "steps: 2", 1e-3, False),
+        ("", "steps: 100000", None, False),
+        ("compile: false", "steps: 100000", 1e-3, False),
+        ("compile: true", "steps: 2", 1e-3, True),
+    ],
+)
+def test_a_stage_on_a_gpu_compiles_if_it_is_long_enough_to_gain(compute, stage, peak_tflops, is_compiled):
+    assert layout_on((8,), config=run_file(compute, stage), peak_tflops=peak_tflops).compute.compile == is_compiled
+
+
 def test_a_gpu_gets_as_many_decoders_as_its_rate_needs_also_on_ray():
     on_ray, _ = with_cores(run_file(), [RayNode("a", "a", {"CPU": 97, "GPU": 8})], 8, gpus=True)
     for config in (run_file(), on_ray):

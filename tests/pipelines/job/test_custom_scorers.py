@@ -14,7 +14,8 @@ from clipmill import CannotScore, Column, Frames, Refused, Scorer, scorer
 from curation.fetch.input_policy import InputPolicy
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
-from pipelines.job.plan import Node, make_plan, measured
+from pipelines.job.plan import Node, make_plan
+from pipelines.job.rates import measured
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.store import JobError
 from pipelines.spec import read_spec

@@ -9,10 +9,13 @@ from click.testing import CliRunner
 
 from curation.dataset.schema import CLIPS, SOURCES
 from curation.dataset.segment import parquet_bytes
+from curation.weights.implementations import IMPLEMENTATIONS
 from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.job._after_scoring import steps
-from pipelines.job.plan import Node, PlanError, make_plan, measured
+from pipelines.job._model_costs import _WORK
+from pipelines.job.plan import Node, make_plan
+from pipelines.job.rates import PlanError, measured, with_estimates
 from pipelines.report.costs import CpuTime, add_cpu_time
 from pipelines.report.usage import StageUsage, Totals, Usage, add_usage
 from pipelines.spec import parse_spec
@@ -48,7 +51,7 @@ def test_a_plan_adds_up(sample: Dataset) -> None:
     assert (plan.bottleneck, plan.hours) == ("text", pytest.approx(400))
     assert plan.balanced_hours == pytest.approx(5)
     assert (groups["text"].balanced, groups["sources"].balanced) == (80, 20)
-    assert plan.cost == pytest.approx(5 * 10 * 2)
+    assert plan.total_cost == pytest.approx(plan.total_hours * 10 * 2)
     assert (plan.clips, plan.clip_hours, plan.clip_bytes) == pytest.approx((360_000, 800, 360_000_000))
 
 
@@ -175,17 +178,15 @@ def test_what_was_not_measured_is_not_guessed(sample: Dataset, tmp_path: Path) -
 def test_the_command_plans_the_papers_corpus(sample: Dataset, tmp_path: Path) -> None:
     (tmp_path / "job.yaml").write_text("{input: {uris: films}, scores: {text: {actors: 1}}}")
     arguments = ["plan", str(tmp_path / "job.yaml"), "--measured", str(sample)]
-    result = CliRunner().invoke(main, [*arguments, "--years", "212", "--within", "30", "--price", "1"])
+    result = CliRunner().invoke(main, [*arguments, "--years", "212", "--within", "30", "--price", "1", "--details"])
     assert result.exit_code == 0, result.output
     text = result.output.replace("\u202f", "")
-    assert "1858392 h of video, 932776 CPU hours" in text
+    assert re.match(r"time   29\.\d days for 1858392 h of video", text)
+    assert re.search(r"cost   \d+ for the nodes, 932776 CPU hours", text)
+    assert re.search(r"first set scores.text.actors to 10\d+, or it takes 85 years", text)
     assert "929196 in the actors, 3580 after scoring" in text
-    assert "nodes; text is the bottleneck" in text
     assert "partitions         7 at once" in text
-    assert re.search(r"in all             29\.\d days, costs", text)
     assert "merge, choosing the videos" in text.partition("on one process")[2]
-    assert "as the spec is     85 years on" in text
-    assert "first set scores.text.actors to 10" in text
     assert max(map(len, text.splitlines())) < 100, "no column is broken into two lines"
     assert CliRunner().invoke(main, arguments).output == ("clipmill: say how much video there is: --years or --hours\n")
 
@@ -194,6 +195,7 @@ def test_the_command_plans_the_papers_corpus(sample: Dataset, tmp_path: Path) ->
 def test_the_printed_times_add_up_to_the_total(sample: Dataset, tmp_path: Path, nodes: int, waits: bool) -> None:
     (tmp_path / "job.yaml").write_text("{input: {uris: films}}")
     arguments = ["plan", f"{tmp_path}/job.yaml", "--measured", str(sample), "--years", "212", "--nodes", str(nodes)]
+    arguments.append("--details")
     result = CliRunner().invoke(main, arguments, catch_exceptions=False, env={"COLUMNS": "50"})
     rows, units = (
         result.output.partition("actors as balanced")[2].partition("comes out")[0],
@@ -225,7 +227,7 @@ def test_numbers_beyond_all_corpora_are_refused_and_others_planned(
     (tmp_path / "job.yaml").write_text("input: {uris: films}\n")
     result = CliRunner().invoke(main, ["plan", str(tmp_path / "job.yaml"), "--measured", str(sample), *options])
     assert result.exit_code == (2 if message else 0), result.output
-    assert (message or "comes out") in result.output
+    assert (message or "of storage") in result.output
 
 
 def test_stages_that_ran_on_gpus_are_placed_on_the_planned_cards(sample: Dataset) -> None:
@@ -242,3 +244,39 @@ def test_stages_that_ran_on_gpus_are_placed_on_the_planned_cards(sample: Dataset
         make_plan(spec(text="craft"), rates, 1000, Node())
     with pytest.raises(PlanError, match="text would not fit on 8 GPUs of 1 GB"):
         make_plan(spec(text="craft"), rates, 1000, Node(gpus=8, gpu_gb=1))
+
+
+def answer(sample: Dataset, tmp_path: Path, models: str, *options: str) -> list[str]:
+    (tmp_path / "job.yaml").write_text(f"{{input: {{uris: films}}, models: {models}}}")
+    arguments = ["plan", f"{tmp_path}/job.yaml", "--measured", str(sample), "--hours", "100000", "--nodes", "4"]
+    result = CliRunner().invoke(main, [*arguments, "--node-gpus", "8", *options], catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return result.output.splitlines()
+
+
+def test_four_lines_say_that_a_job_without_models_leaves_the_gpus_idle(sample: Dataset, tmp_path: Path) -> None:
+    lines = answer(sample, tmp_path, "{}", "--node-cpus", "112")
+    assert [line.split()[0] for line in lines] == ["time", "cost", "limit", "uses"]
+    assert lines[2] == "limit  the cores: 80% of their time goes to text"
+    assert lines[3] == "uses   448 of 448 cores and none of 32 GPUs: no model of this job runs on one"
+
+
+def test_captions_that_no_gpu_has_run_are_estimated_and_called_so(sample: Dataset, tmp_path: Path) -> None:
+    fast, slow = (answer(sample, tmp_path, "{profile: large}", "--gpu", card) for card in ("H100", "t4"))
+    assert "GPU hours" in fast[1]
+    assert fast[2].startswith("limit  the cores")
+    assert slow[2].startswith("limit  the GPUs")
+    assert slow[2].endswith("goes to captions")
+    assert fast[4] == "estimated for the H100 from the models' arithmetic, not measured: flow, captions, images"
+
+
+def test_a_stage_that_has_run_on_a_gpu_or_is_kept_from_them_is_not_estimated(sample: Dataset) -> None:
+    totals = Totals(cpu_s=40.0, gpu_s=80.0, segments=10)
+    add_usage(sample.storage, Usage([StageUsage("text", "scores.text", "gpus", 1, 1.0, 0, totals)]))
+    data = {"input": {"uris": ["x"]}, "models": {"profile": "paper"}, "resources": {"flow": {"gpus": 0}}}
+    job = parse_spec(data, "test")
+    assert with_estimates(job, measured(job, sample), 989).estimated == ("captions", "images")
+
+
+def test_the_models_of_the_estimates_exist() -> None:
+    assert _WORK.keys() <= {name for models in IMPLEMENTATIONS.values() for name in models}
