@@ -74,7 +74,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _environment(cards: int) -> dict[str, str]:
-    environment = dict(os.environ, PYTHONUNBUFFERED="1")
+    environment = dict(os.environ, PYTHONUNBUFFERED="1", HF_HUB_DISABLE_PROGRESS_BARS="1")
     if not cards:
         return environment | {DEVICE_VARIABLE: "cpu", "CUDA_VISIBLE_DEVICES": ""}
     environment.setdefault("CUDA_VISIBLE_DEVICES", ",".join(map(str, range(cards))))  # or else the tests hide them

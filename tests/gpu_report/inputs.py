@@ -93,12 +93,12 @@ def dataset(path: Path) -> None:
 def paper(path: Path) -> None:
     """The models of the profile `paper`, each under the name of its role. CRAFT and Open-NSFW come with packages."""
     import open_clip
-    from torchvision.models.optical_flow import raft_large
+    from torchvision.models.optical_flow import raft_large, raft_small
 
     path.mkdir()
     clip = open_clip.get_model_config("ViT-L-14-quickgelu") if ON_GPU else tiny_open_clip.CLIP
     coca = open_clip.get_model_config("coca_ViT-L-14") if ON_GPU else tiny_open_clip.COCA
-    torch.save(raft_large().state_dict(), path / "flow")
+    torch.save((raft_large if ON_GPU else raft_small)().state_dict(), path / "flow")
     torch.save(torch.nn.Linear(clip["embed_dim"], 1).state_dict(), path / "aesthetic")
     tiny_open_clip.folder(path / "similarity", clip)
     tiny_open_clip.folder(path / "caption_spatial", coca)
@@ -107,6 +107,8 @@ def paper(path: Path) -> None:
 
 
 def paper_roles() -> dict[str, dict[str, str]]:
-    """Return `models.roles` of a job spec. RAFT has no tiny size, so a CPU gets DIS."""
+    """Return `models.roles` of a job spec. RAFT has no tiny size, so a CPU gets the smallest."""
     roles = {weights.name: {"weights": str(weights)} for weights in paper().iterdir()}
-    return roles if ON_GPU else roles | {"flow": {"implementation": "dis"}, "text": {"implementation": "fast"}}
+    if not ON_GPU:
+        roles["flow"]["implementation"] = "raft_small_400"
+    return roles

@@ -24,7 +24,7 @@ _CHUNK = 8
 
 def diffusers_video() -> tuple[Tensor, float]:
     dtype = torch.float16 if ON_GPU else torch.float32
-    pipeline = StableVideoDiffusionPipeline.from_pretrained(inputs.svd(), torch_dtype=dtype).to(DEVICE)
+    pipeline = StableVideoDiffusionPipeline.from_pretrained(inputs.svd(), dtype=dtype).to(DEVICE)
     pipeline.set_progress_bar_config(disable=True)
     videos = []
 

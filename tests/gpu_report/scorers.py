@@ -39,7 +39,7 @@ class Use(NamedTuple):
 def uses() -> dict[str, Use]:
     """The clip has 5 s, and so 11 frames at 2 fps."""
     with av.open(film("bigbuckbunny.mp4")) as video:
-        sampled = [frame for frame in video.decode(video=0) if frame.time % 0.5 < 1 / 25]
+        sampled = [frame for frame in video.decode(video=0) if frame.time % 0.5 < 1 / 25][: None if ON_GPU else 2]
     frames = np.stack([frame.to_ndarray(format="rgb24", **_SIZE) for frame in sampled])
     times_s = np.array([frame.time for frame in sampled])
     keys = [frames[0], frames[len(frames) // 2], frames[-1]]

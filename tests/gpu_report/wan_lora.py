@@ -25,7 +25,7 @@ def peer_seconds(rank: int) -> tuple[float, float]:
     """Return the time of a step on latents, and of encoding its clip."""
     dtype = torch.bfloat16 if ON_GPU else torch.float32
     autoencoder = AutoencoderKLWan.from_pretrained(inputs.wan() / "vae").to(DEVICE, dtype)
-    network = WanTransformer3DModel.from_pretrained(inputs.wan() / "transformer", torch_dtype=dtype).to(DEVICE)
+    network = WanTransformer3DModel.from_pretrained(inputs.wan() / "transformer", dtype=dtype).to(DEVICE)
     network.requires_grad_(False).add_adapter(LoraConfig(r=rank, lora_alpha=rank, target_modules=_LAYERS))
     network.enable_gradient_checkpointing()
     optimizer = torch.optim.AdamW([p for p in network.parameters() if p.requires_grad], 1e-4, fused=True)
