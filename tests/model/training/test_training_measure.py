@@ -34,7 +34,7 @@ def test_the_bottleneck_is_named_with_its_setting(slow, link_gb_s, advice):
     parts = dict.fromkeys(("data_s", "encoders_s", "communication_s", "saving_s"), 0.0) | {"network_s": 1.0}
     parts[f"{slow}_s"] += 1.0
     rest = {"checkpoint_s": 9.0, "sample_cpu_s": 0.3, "peak_tflops": 989.0, "memory_gib": 50.0}
-    times = StageTimes(layout_on((8, 8)), **parts, **rest)
+    times = StageTimes(layout_on((8, 8), config=run_file("compile: false")), **parts, **rest)
     machines = {"device": "H100", "ranks_by_node": [8, 8], "cores_per_rank": 12}
     text = "\n".join(report_lines(Measurement(machines, Links(300, link_gb_s), [times]).report()))
     assert f"bottleneck: {slow}." in text

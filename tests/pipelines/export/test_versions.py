@@ -23,7 +23,8 @@ from pipelines.changes.removal.shards import purge
 from pipelines.commands.main import main
 from pipelines.export.shards import _shard
 from pipelines.export.shards.write import export
-from pipelines.job.plan import Node, make_plan, measured
+from pipelines.job.plan import Node, make_plan
+from pipelines.job.rates import measured
 from pipelines.report.costs import disk_use
 from pipelines.spec import parse_spec
 from tests.pipelines.decisions import decide
