@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Any
 
-from model.training.run_file.config_file import ConfigError, parse_config
+from model.training.run_file.config_file import bad_choice, parse_config
 from model.training.tools.fine_tune import _recognized, fine_tune
 from model.training.tools.trained_models import model_and_loras
 
@@ -13,7 +13,7 @@ _SHOWN = ("task", "trigger_word", "steps", "width", "height", "frames", "learnin
 def form_recipe(
     dataset: str | None, start: str, *, photos: list[str], lora: str | None, **choices: Any
 ) -> dict[str, Any]:
-    """Return the run file's `text`, the recipe's `notes`, and the `values` that the form shows.
+    """Return the run file's `text`, the recipe's `notes` and `reasons`, and the `values` that the form shows.
 
     The form learns from the answer which fields this model has, so it may have sent others. Those are left out.
 
@@ -28,7 +28,8 @@ def form_recipe(
     takes_photos = takes_fp8 = family != "svd"
     takes_text = family != "svd" or usual.stage.task == "text_to_video"
     if dataset is None and not takes_photos:
-        raise ConfigError("Stable Video Diffusion does not train on photos; choose a model of Wan, or add videos")
+        cause = "Stable Video Diffusion does not train on photos; choose a model of Wan, or add videos"
+        raise bad_choice("start", "start", cause)
     if dataset is None:
         dataset, *photos = photos
         choices["decision"] = None
@@ -43,4 +44,4 @@ def form_recipe(
     values |= {"rank": stage.lora and stage.lora.rank, "tasks": list(usual.tasks), "fp8": config.compute.fp8_base}
     values |= {"prompts": list(config.saving.validation_prompts)}
     values |= {"takes_text": takes_text, "takes_photos": takes_photos, "takes_fp8": takes_fp8}
-    return {"text": made.text, "notes": made.notes, "values": values}
+    return {"text": made.text, "notes": made.notes, "reasons": made.reasons, "values": values}

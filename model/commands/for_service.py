@@ -20,11 +20,19 @@ from curation.dataset.versions import Versions
 from curation.fetch.input_policy import VARIABLE, Forbidden, InputPolicy, check_weight_files
 from curation.fetch.location import expand_braces
 from curation.storage.storage import Storage
-from model.data.buckets import Bucket
+from model.data.buckets import Bucket, why_not_size
 from model.data.shards import DataError, _opened, find_shards, folder_of
 from model.errors import ModelDirectoryError
 from model.training.run_file.config import StageConfig, TrainConfig
-from model.training.run_file.config_file import ConfigError, check, check_ranks, parse_config, render
+from model.training.run_file.config_file import (
+    ConfigError,
+    bad_choice,
+    check,
+    check_ranks,
+    field_and_cause,
+    parse_config,
+    render,
+)
 from model.training.run_file.untrusted import BUILT_IN, NotAllowed, confined
 
 _SOURCE = "run file"
@@ -47,7 +55,7 @@ class _Workers(NamedTuple):
 
 
 def answer(request: dict[str, Any]) -> dict[str, Any]:
-    """Return the result of the request's `action`, or its `error` and whether that `is_forbidden`."""
+    """Return the result of the request's `action`, or its `error`, whether that `is_forbidden`, and its `fault`."""
     arguments = dict(request)
     action: Any = {"check": _check_run, "recipe": _recipe, "fine_tune": _fine_tune}[arguments.pop("action")]
     try:
@@ -55,7 +63,7 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
     except NotAllowed as error:
         return {"error": f"{_SOURCE}: {error}", "is_forbidden": True}
     except (ConfigError, DataError, ModelDirectoryError, Forbidden, OSError) as error:
-        return {"error": str(error), "is_forbidden": _is_forbidden(error)}
+        return {"error": str(error), "is_forbidden": _is_forbidden(error), "fault": field_and_cause(error)}
     finally:
         _opened.cache_clear()  # the shards may be written again before the next request
 
@@ -88,7 +96,7 @@ def _check_run(
     for key, names in BUILT_IN.items():
         if (path := getattr(config.model, key)) not in names and not os.path.exists(path):
             why = "is on a store; copy it into a folder that all nodes share" if "://" in path else "is not there"
-            raise ConfigError(f"{_SOURCE}: model.{key}: {path} {why}")
+            raise bad_choice("start" if key == "start" else "", f"{_SOURCE}: model.{key}", f"{path} {why}")
     for stage in config.stages:
         check_ranks(config, stage, ranks)
     from model.training.ray_launch.on_ray import cores_of_a_rank
@@ -185,6 +193,8 @@ def _describe_data(
         raise ConfigError(f"{_SOURCE}: {error}") from error
     for stage in pinned.stages:
         multiple = size_multiple or math.gcd(stage.height, stage.width, _LARGEST_SIZE_MULTIPLE)
+        if problem := why_not_size(stage.height, stage.width, multiple):
+            raise bad_choice("size", f"{_SOURCE}: stage {stage.name}: size", problem)
         try:
             data = stage_data(
                 pinned.data, stage, seed=config.seed, size_multiple=multiple, held_out=held_out,
@@ -202,6 +212,11 @@ def _describe_data(
         stages.append(
             {
                 "name": stage.name,
+                "task": stage.task,
+                "trigger_word": stage.trigger_word,
+                "start": "" if stages else config.model.start,
+                "lora_start": stage.lora.start if stage.lora else "",
+                "lora_rank": stage.lora and stage.lora.rank,
                 "clips": sum(map(len, data.selections)),
                 "left_out": {reason: clips for reason, clips in data.selection.dropped.items() if clips},
                 "held_out": len(data.held_out or ()),
@@ -268,14 +283,14 @@ def _recipe(dataset: str, export: str, hold: str, size: str, output: str) -> dic
 
     options: dict[str, Any] = {"tiny": size == "tiny", "mini": size == "mini", "output": output, "update": False}
     if not hold and not (made := recipe(dataset, {"I": export}, **options)).missing:
-        return {"text": made.text, "notes": made.notes}
+        return {"text": made.text, "notes": made.notes, "reasons": made.reasons}
     versions = _written_versions(dataset, export, hold)
     made = recipe(dataset, dict.fromkeys(("I", "II", "III"), export), **options)
     if hold:
         text = made.text.replace(f"{dataset}/{versions.export}", f"{dataset}/{versions.folder(hold)}")
         return {"text": text, "notes": [f"all stages read the version {hold}; their sizes fit the newest shards"]}
     note = f"all stages read {export}, as the decisions `clean` and `finetune` are not both ready"
-    return {"text": made.text, "notes": [note, *made.notes]}
+    return {"text": made.text, "notes": [note, *made.notes], "reasons": made.reasons}
 
 
 def _answer_all() -> None:

@@ -31,9 +31,8 @@ def sizes(height: int, width: int, multiple: int, *, by_aspect: bool) -> list[tu
     Raises:
         ValueError: the base size is not a multiple of what the network and autoencoder need.
     """
-    if height % multiple or width % multiple:
-        near = f"{round(width / multiple) * multiple or multiple}x{round(height / multiple) * multiple or multiple}"
-        raise ValueError(f"size {width}x{height}: width and height must be multiples of {multiple}, such as {near}")
+    if problem := why_not_size(height, width, multiple):
+        raise ValueError(f"size {problem}")
     found = [(height, width)]
     if by_aspect:
         area = height * width
@@ -43,6 +42,14 @@ def sizes(height: int, width: int, multiple: int, *, by_aspect: bool) -> list[tu
             if (h, w) not in found:
                 found.append((h, w))
     return found
+
+
+def why_not_size(height: int, width: int, multiple: int) -> str | None:
+    """Return the size and what is wrong with it, if anything."""
+    if not (height % multiple or width % multiple):
+        return None
+    near = f"{round(width / multiple) * multiple or multiple}x{round(height / multiple) * multiple or multiple}"
+    return f"{width}x{height}: width and height must be multiples of {multiple}, such as {near}"
 
 
 def nearest_size(width: np.ndarray, height: np.ndarray, choices: list[tuple[int, int]]) -> np.ndarray:

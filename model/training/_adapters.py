@@ -10,7 +10,7 @@ from model.training._output import Folder
 from model.training.checkpoints.manifest import steps_in
 from model.training.family import Family
 from model.training.run_file.config import StageConfig, TrainConfig
-from model.training.run_file.config_file import ConfigError
+from model.training.run_file.config_file import bad_choice
 from model.training.step.adapters import Adapters
 from model.training.step.costs import stores_fp8
 from model.training.step.encoding import dtype_of
@@ -28,21 +28,28 @@ def starting_lora(family: Family, stage: StageConfig, folder: Folder) -> Adapter
         return None
     at = f"stage {stage.name}: lora.start"
     try:
-        adapters = family.read_lora(Path(stage.lora.start))
-        record = read_record(adapters.file)
+        adapters = fitting_lora(family, Path(stage.lora.start))
     except ValueError as error:
-        raise ConfigError(f"{at}: {error}") from error
+        raise bad_choice("lora", at, str(error)) from error
+    if adapters.rank > stage.lora.rank:
+        cause = f"{adapters.rank} or more is needed, as {adapters.file} has that rank"
+        raise bad_choice("rank", f"stage {stage.name}: lora.rank", cause)
+    if stage.expert and adapters.expert not in (stage.expert, None):
+        raise bad_choice("lora", at, f"{adapters.file} is for the expert {adapters.expert}, not for {stage.expert}")
+    return adapters
+
+
+def fitting_lora(family: Family, path: Path) -> Adapters:
+    """Read a LoRA. Raises ValueError unless it is one of this model."""
+    adapters = family.read_lora(path)
+    record = read_record(adapters.file)
     if record and record.architecture and record.architecture != family.architecture:
-        raise ConfigError(
-            f"{at}: {adapters.file} does not fit this model, as it was trained on {record.base_model}, "
+        raise ValueError(
+            f"{adapters.file} does not fit this model, as it was trained on {record.base_model}, "
             f"which is built like {record.architecture}"
         )
     if problem := adapters.why_not_for(family.network):
-        raise ConfigError(f"{at}: {problem}")
-    if adapters.rank > stage.lora.rank:
-        raise ConfigError(f"{at}: {adapters.file} has rank {adapters.rank}; raise lora.rank to that")
-    if stage.expert and adapters.expert not in (stage.expert, None):
-        raise ConfigError(f"{at}: {adapters.file} is for the expert {adapters.expert}, not for {stage.expert}")
+        raise ValueError(problem)
     return adapters
 
 
@@ -58,7 +65,7 @@ def add_adapters(family: Family, stage: StageConfig, folder: Folder, seed: int) 
         try:
             start.copy_into(family.network, stage.lora)
         except ValueError as error:
-            raise ConfigError(f"stage {stage.name}: lora.start: {error}") from error
+            raise bad_choice("lora", f"stage {stage.name}: lora.start", str(error)) from error
 
 
 def shrink_frozen(family: Family, config: TrainConfig, stage: StageConfig, ranks: int) -> None:

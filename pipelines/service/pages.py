@@ -22,6 +22,7 @@ from pipelines.service.auth.tokens import Principal, TokenStore
 from pipelines.service.jobs.form import SECTION_TITLES, folders, sections
 from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.store import JobError
+from pipelines.service.training.runs import RunOrder, read_run_file
 from pipelines.service.training.samples import MOST_STEPS
 from pipelines.service.training.train_page import TRAIN_LINK, train_values
 
@@ -62,9 +63,11 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
         return html_page(request, "train", who=who, may_submit=who.may("submit"), **values)
 
     @router.get("/jobs/{run}/run.yaml")
-    def run_file(run: str) -> Response:
+    def run_file(run: str, request: Request) -> Response:
+        """With each `change=KEY=VALUE` of the form for a copy."""
         jobs.get_run(run)
-        text = yaml.safe_dump(public(jobs.settings(run)), sort_keys=False, allow_unicode=True)
+        order = RunOrder(jobs.store.run_file(run), run, changes=request.query_params.getlist("change"))
+        text = yaml.safe_dump(public(read_run_file(order, jobs.root)[1]), sort_keys=False, allow_unicode=True)
         return PlainTextResponse(text, headers={"Cache-Control": "no-store"})
 
     @router.get("/service/{name}.js")

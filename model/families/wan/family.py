@@ -50,7 +50,7 @@ from model.tasks.lora_files import DIFFUSERS_FILE
 from model.training._output import local_copy
 from model.training.family import VALIDATION_SEED, Family, FineTuning
 from model.training.run_file.config import EXPERTS, ComputeConfig, LoraConfig, SavingConfig, StageConfig, TrainConfig
-from model.training.run_file.config_file import ConfigError
+from model.training.run_file.config_file import ConfigError, bad_choice
 from model.training.stage_data.caption_cache import most_texts
 from model.training.stage_data.samples import StageData
 from model.training.step.adapters import Adapters
@@ -120,19 +120,24 @@ class Wan(Family):
     def check(self, stages: Sequence[StageConfig]) -> None:
         for stage in stages:
             if stage.task not in self.model.tasks:
-                tasks = " or ".join(f"`task: {task}`" for task in self.model.tasks)
-                raise ConfigError(f"stage {stage.name}: task: {stage.task}; this Wan model trains only {tasks}")
+                tasks = " or ".join(self.model.tasks).replace("_", "-")
+                advice = f"; write `task: {self.model.tasks[0]}`"
+                raise bad_choice("task", f"stage {stage.name}: task", f"this Wan model trains only {tasks}", advice)
             self._check_expert(stage)
-            if problem := why_not_frames(stage.frames):
-                raise ConfigError(f"stage {stage.name}: frames: {stage.frames}; {problem}")
-            for length in stage.frame_buckets:
-                if problem := why_not_frames(length):
-                    raise ConfigError(f"stage {stage.name}: frame_buckets: {length}; {problem}")
+            self._check_size(stage, stage.width, stage.height)
+            for length in stage.lengths:
+                if problem := why_not_frames(length) or self.model.why_too_large(length, 0):
+                    key = "frames" if length == stage.frames else "frame_buckets"
+                    raise bad_choice("frames", f"stage {stage.name}: {key}", f"{length}; {problem}")
             if stage.learned_c_in is not None:
                 raise ConfigError(f"stage {stage.name}: learned_c_in is for SVD; leave this key out")
             if stage.lora is not None and stage.lora.all_layers:
                 raise ConfigError(f"stage {stage.name}: lora.all_layers is for SVD; leave this key out")
         super().check(stages)
+
+    def _check_size(self, stage: StageConfig, width: int, height: int) -> None:
+        if problem := self.model.why_too_large(1, max(width, height)):
+            raise bad_choice("size", f"stage {stage.name}: size", f"{width}x{height}; {problem}")
 
     def _check_expert(self, stage: StageConfig) -> None:
         if self.model.experts is None:
@@ -149,6 +154,8 @@ class Wan(Family):
             )
 
     def costs(self, stage: StageConfig, buckets: Sequence[Bucket] = ()) -> WanCosts:
+        for shape in buckets:
+            self._check_size(stage, shape.width, shape.height)
         sizes = sizes_of(self.network, self.blocks(stage))
         if stage.lora is None:
             trained = sum(p.numel() for name, p in self.network.named_parameters() if self.is_trained(stage, name))

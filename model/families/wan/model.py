@@ -255,11 +255,17 @@ class WanModel:
             raise SamplingError(f"{shape.frames} frames: {problem}")
         if shape.height % self.size_multiple or shape.width % self.size_multiple:
             raise SamplingError(f"{shape.width}x{shape.height}: both must be multiples of {self.size_multiple}")
+        if problem := self.why_too_large(shape.frames, max(shape.height, shape.width)):
+            raise SamplingError(problem)
+
+    def why_too_large(self, frames: int, side_px: int) -> str | None:
+        """Return the limits of the rotary embedding, if a clip of this length and longer side is beyond them."""
         config = self.transformer.config
         most_frames = FRAMES_PER_LATENT * (config.rope_max_seq_len - 1) + 1
         most_pixels = config.rope_max_seq_len * config.patch_size[-1] * self.autoencoder.factor
-        if shape.frames > most_frames or max(shape.height, shape.width) > most_pixels:
-            raise SamplingError(f"this model has positions for {most_frames} frames, and sides of {most_pixels} pixels")
+        if frames > most_frames or side_px > most_pixels:
+            return f"this model has positions for {most_frames} frames, and sides of {most_pixels} pixels"
+        return None
 
     def _sampling_pipeline(self, task: Task, shift: float | None, device: torch.device) -> Any:
         kind = self._pipeline_class(task)

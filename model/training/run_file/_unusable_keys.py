@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from model.training.run_file.config import SavingConfig, TrainConfig, compute_of, data_of
 
@@ -67,23 +68,25 @@ _CHANNELS = 8192  # SVD has 1,280
 _CORES = 1024  # of one rank
 
 
-def impossible_size(config: TrainConfig) -> str | None:
-    """Return a sentence about the first key that is too large, if there is one."""
-    for key, value, most in _sizes(config):
-        if value > most:
-            return f"{key}: {value:,} cannot fit any machine; at most {most:,}"
-    return None
+class Size(NamedTuple):
+    """A key with its value and its limit. `field` is as for `bad_choice`, and `shown` stands for a product."""
+
+    key: str
+    value: int
+    most: int
+    field: str = ""
+    shown: str = ""
 
 
-def _sizes(config: TrainConfig) -> Iterator[tuple[str, int, int]]:
-    """Yield each key with its value and its limit."""
-    yield "model.channels", max(config.model.channels or [0]), _CHANNELS
-    yield "compute.threads", config.compute.threads, _CORES
+def limited_sizes(config: TrainConfig) -> Iterator[Size]:
+    yield Size("model.channels", max(config.model.channels or [0]), _CHANNELS)
+    yield Size("compute.threads", config.compute.threads, _CORES)
     for stage in config.stages:
-        at = f"stages.{stage.name}"
-        yield f"{at}.height x width", stage.height * stage.width, _FRAME_PIXELS
-        yield f"{at}.frames x height x width", stage.frames * stage.height * stage.width, _CLIP_PIXELS
-        yield f"{at}.global_batch", stage.global_batch, _SAMPLES
-        yield f"{at}: data.workers", data_of(config.data, stage).workers, _CORES
+        at, pixels, frame = f"stages.{stage.name}", stage.height * stage.width, f"{stage.width}x{stage.height}"
+        yield Size(f"{at}.height x width", pixels, _FRAME_PIXELS, "size", f"a frame of {frame}")
+        clip = f"a clip with {stage.frames} frames of {frame}"
+        yield Size(f"{at}.frames x height x width", stage.frames * pixels, _CLIP_PIXELS, "size", clip)
+        yield Size(f"{at}.global_batch", stage.global_batch, _SAMPLES)
+        yield Size(f"{at}: data.workers", data_of(config.data, stage).workers, _CORES)
         if stage.lora is not None:
-            yield f"{at}.lora.rank", stage.lora.rank, _CHANNELS
+            yield Size(f"{at}.lora.rank", stage.lora.rank, _CHANNELS, "rank")

@@ -22,7 +22,7 @@ from curation.dataset.shard_summary import CAPTION_COLUMNS
 from curation.lists.as_written import fault, fitted, shown
 from curation.plural import plural
 from model.data.subset import DECISION_FILE
-from model.training.run_file._unusable_keys import impossible_size, unusable_key
+from model.training.run_file._unusable_keys import limited_sizes, unusable_key
 from model.training.run_file.config import (
     AUTO,
     FAMILIES,
@@ -54,6 +54,25 @@ _LONGEST_NAME = 200
 
 class ConfigError(Exception):
     """A configuration that cannot be run: the message names the key and the way out."""
+
+    _fault: tuple[str, str] | None = None
+
+
+def bad_choice(field: str, where: str, cause: str, advice: str = "") -> ConfigError:
+    """Return the error about a value that a form may have set.
+
+    Args:
+        field: as the form for a run calls it. The form shows the `cause` alone.
+        where, advice: a terminal shows them around the cause. They may name keys, options and commands.
+    """
+    error = ConfigError(f"{where}: {cause}{advice}")
+    error._fault = field, cause
+    return error
+
+
+def field_and_cause(error: Exception) -> tuple[str, str] | None:
+    """Return what `bad_choice` was given, if it has made this error."""
+    return error._fault if isinstance(error, ConfigError) else None
 
 
 def load_config(path: str | Path) -> TrainConfig:
@@ -249,7 +268,8 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
         if stage.lora is not None and not 0 < stage.lora.alpha < math.inf:
             raise ConfigError(f"{at}.lora.alpha: {stage.lora.alpha}; a finite number above 0")
         if not 0 <= stage.final_learning_rate <= stage.learning_rate:
-            raise ConfigError(f"{at}.final_learning_rate: {stage.final_learning_rate}; from 0 to learning_rate")
+            cause = f"the rate falls to {stage.final_learning_rate}, which must be from 0 to the learning rate"
+            raise bad_choice("learning_rate", f"{at}.final_learning_rate", cause)
         if stage.final_learning_rate and stage.schedule == "constant":
             raise ConfigError(f"{at}.final_learning_rate: needs `schedule: cosine` or `linear`")
         _check_data(data_of(config.data, stage), f"{at}.data" if stage.data else f"{source}: data")
@@ -265,11 +285,13 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
         if not 0 < stage.fps[0] <= stage.fps[1]:
             raise ConfigError(f"{at}.fps: {list(stage.fps)}; two rates above 0, the smaller one first")
         if stage.task != "text_to_video" and stage.frames < 2:
-            raise ConfigError(f"{at}.frames: {stage.task} needs at least 2; single images train `text_to_video`")
+            cause = f"{stage.task.replace('_', '-')} needs at least 2"
+            raise bad_choice("frames", f"{at}.frames", cause, "; single images train `text_to_video`")
         if stage.task == "interpolation" and stage.frames < 3:
-            raise ConfigError(f"{at}.frames: interpolation needs at least 3: two given and one between")
+            raise bad_choice("frames", f"{at}.frames", "interpolation needs at least 3: two given and one between")
         if stage.lora is not None and stage.frames == 1 and config.model.family == "svd":
-            raise ConfigError(f"{at}.lora: adapts the temporal layers, which single images leave out; use clips")
+            cause = "the LoRA adapts the temporal layers, which single images leave out; use clips"
+            raise bad_choice("frames", f"{at}.lora", cause)
         if stage.image_share and stage.task != "text_to_video":
             raise ConfigError(f"{at}.image_share: joint training on images is for text_to_video")
         if stage.lora is not None and stage is not config.stages[-1]:
@@ -282,8 +304,12 @@ def check(config: TrainConfig, source: str = "configuration") -> None:
                 f"{config.compute.micro_batch}"
             )
         _check_compute(config, stage, f"{at}.compute" if stage.compute else f"{source}: compute")
-    if problem := unusable_key(config) or impossible_size(config):
+    if problem := unusable_key(config):
         raise ConfigError(f"{source}: {problem}")
+    for size in limited_sizes(config):
+        if size.value > size.most:
+            cause = f"{size.shown or f'{size.value:,}'} cannot fit any machine"
+            raise bad_choice(size.field, f"{source}: {size.key}", cause, f"; at most {size.most:,}")
 
 
 def _check_compute(config: TrainConfig, stage: StageConfig, at: str) -> None:
@@ -346,7 +372,8 @@ def _check_trigger(stage: StageConfig, family: str, at: str) -> None:
     if stage.trigger_alone and not stage.trigger_word.strip():
         raise ConfigError(f"{at}.trigger_alone: needs a `trigger_word`")
     if stage.trigger_word and family == "svd" and stage.task != "text_to_video":
-        raise ConfigError(f"{at}.trigger_word: SVD reads no text in {stage.task}; leave this key out")
+        cause = f"SVD reads no text in {stage.task.replace('_', '-')}"
+        raise bad_choice("trigger_word", f"{at}.trigger_word", cause, "; leave this key out")
 
 
 def _check_lengths(stage: StageConfig, family: str, at: str) -> None:

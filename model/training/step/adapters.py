@@ -40,12 +40,14 @@ class Adapters:
         return expert in (None, self.expert)
 
     def why_not_for(self, network: nn.Module) -> str | None:
-        """Return why the LoRA is not one of this network, if it is not."""
+        """Return why this network cannot take the LoRA, if it cannot."""
         modules = dict(network.named_modules())
         for name, (down, up) in self.layers.items():
             weight = getattr(modules.get(name), "weight", None)
             if weight is None or weight.shape != (len(up), *down.shape[1:]) or up.shape[1] != len(down):
                 return f"{self.file}: {name} does not fit this model; give the one that the LoRA was trained on"
+            if not (down.isfinite().all() and up.isfinite().all()):
+                return f"{self.file} is damaged: the weights of {name} are not finite"
         return None
 
     @torch.no_grad()

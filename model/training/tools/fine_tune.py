@@ -17,17 +17,28 @@ from pydantic import ValidationError
 from curation.plural import agreeing, plural
 from curation.storage.storage import Storage
 from model.data._splits import held_out_folders
-from model.data.buckets import nearest_size, sizes
+from model.data.buckets import why_not_size
 from model.data.photos import is_photo_folder
 from model.data.selection import fits
 from model.data.shards import ShardError, find_shards
 from model.data.table import SampleTable
+from model.training._adapters import fitting_lora
 from model.training.checkpoints.results import trained_as
-from model.training.family import Family, FineTuning, family_class
-from model.training.run_file.config import AUTO, FAMILIES, DataConfig, Expert, StageConfig, Task, TrainConfig
-from model.training.run_file.config_file import _MOST_FRAME_BUCKETS, ConfigError, parse_config
+from model.training.family import FineTuning, family_class
+from model.training.run_file.config import (
+    AUTO,
+    FAMILIES,
+    DataConfig,
+    Expert,
+    ModelConfig,
+    StageConfig,
+    Task,
+    TrainConfig,
+)
+from model.training.run_file.config_file import _MOST_FRAME_BUCKETS, ConfigError, bad_choice, parse_config
 from model.training.run_file.data_sources import redirected_data
 from model.training.stage_data.updates import update_shards
+from model.training.step.adapters import Adapters
 from model.training.tools.recipe import (
     _PARTS,
     Recipe,
@@ -39,6 +50,7 @@ from model.training.tools.recipe import (
     _fitted_frames,
     _missing,
     _with_clips,
+    most_common_shape,
 )
 from model.training.tools.trained_models import loras_at, model_and_loras, record_of, run_of
 
@@ -46,7 +58,6 @@ from model.training.tools.trained_models import loras_at, model_and_loras, recor
 _EPOCHS, _FEWEST_STEPS, _MOST_STEPS = 10, 500, 5000
 _VALIDATIONS, _FEWEST_BETWEEN_VALIDATIONS = 10, 10  # in a run; steps
 _HELD_OUT_CLIPS = 8  # each costs four forward passes, and a step about three
-_SAME_ASPECT = 0.1  # relative difference; 16:9 clips keep the model's 832x480
 _COMMENTS_IF_SET = {
     "frame_buckets": "each shorter clip trains at the longest of these that it has, and photos at 1",
     "expert": "each stage trains one of the model's two transformers; delete a stage to train only the other",
@@ -111,13 +122,15 @@ def fine_tune(
     given = {key: value for key, value in keys.items() if value is not None}
     if given.get("trigger_word") == "":
         given["trigger_alone"] = False
+    if "height" in given:  # a LoRA's buckets were chosen for its own size
+        given.setdefault("aspect_buckets", False)
     if task or images:
         given["task"] = _task(usual, start, task)
     if expert is None and earlier and len(earlier.stages) == 1 and usual.experts:
         expert = earlier.stages[0].expert
-    starts = _starts(family_class(family), usual, loras, expert, all_weights=all_weights)
+    starts = _starts(ModelConfig(start=start, family=family), usual, loras, expert, all_weights=all_weights)
     if lora and not any(path for path, _ in starts.values()):
-        raise ConfigError(f"--lora: {loras[0]} is for the other expert, so this run would not start from it")
+        raise bad_choice("lora", "--lora", f"{loras[0]} is for the other expert, so this run would not start from it")
     stages, chosen = [], []
     for each, (path, its_rank) in starts.items():
         chosen.append(_kept_keys(path or next(iter(loras), start), usual) | given)
@@ -148,7 +161,7 @@ def fine_tune(
     if not to_export:
         table = SampleTable.open(redirected_data(DataConfig(shards=tuple(shards))).shards)
         stages = [
-            _fitted_to(table, stage, usual, its_keys, made.notes, **of_model)
+            _fitted_to(table, stage, usual, its_keys, made, **of_model)
             for stage, its_keys in zip(stages, chosen, strict=True)
         ]
         if stages[0].uncaptioned == "train" and not stages[0].trigger_word:
@@ -173,7 +186,8 @@ def _task(usual: FineTuning, start: str, asked: str | None) -> Task:
         if task == asked.replace("-", "_"):
             return task
     tasks = " or ".join(usual.tasks).replace("_", "-")
-    raise ConfigError(f"--task {asked}: {start} is a model for {tasks}; docs/reference/wan.md lists the others")
+    cause = f"{Path(start).name} is a model for {tasks}"
+    raise bad_choice("task", f"--task {asked}", cause, "; docs/reference/wan.md lists the others")
 
 
 def _with_own_validation(
@@ -230,10 +244,11 @@ def _recognized(start: str) -> tuple[str, FineTuning]:
     if os.path.isfile(start):
         raise ConfigError(f"--from {start}: a folder is needed; `clipmill sample convert` makes one of SVD's file")
     what = "holds no model of SVD or Wan" if os.path.exists(start) else "is no folder, and no SVD or Wan on the hub"
-    raise ConfigError(
-        f"--from {start} {what}. Name one such as Wan-AI/Wan2.1-T2V-1.3B-Diffusers. For another model, "
+    advice = (
+        ". Name one such as Wan-AI/Wan2.1-T2V-1.3B-Diffusers. For another model, "
         "`clipmill export` writes the clips for another trainer"
     )
+    raise bad_choice("start", "--from", f"{start} {what}", advice)
 
 
 def _usual_stage(
@@ -253,44 +268,33 @@ def _usual_stage(
     stage = replace(stage, warmup_steps=min(stage.warmup_steps, steps // 10))
     try:
         stage = replace(stage, **chosen)
-        sizes(stage.height, stage.width, usual.size_multiple, by_aspect=False)
     except ValidationError as error:
-        raise ConfigError(f"--lora: its record has an unusable {error.errors()[0]['loc'][0]}") from error
-    except ValueError as error:
-        raise ConfigError(str(error)) from error
+        raise bad_choice("lora", "--lora", f"its record has an unusable {error.errors()[0]['loc'][0]}") from error
+    if problem := why_not_size(stage.height, stage.width, usual.size_multiple):
+        raise bad_choice("size", "size", problem)
     return stage
 
 
 def _fitted_to(
-    table: SampleTable, stage: StageConfig, usual: FineTuning, chosen: Mapping[str, Any], notes: list[str],
+    table: SampleTable, stage: StageConfig, usual: FineTuning, chosen: Mapping[str, Any], made: Recipe,
     **of_model: bool,
 ) -> StageConfig:  # fmt: skip
     """Return the stage with the keys that are not `chosen` fitted to the clips."""
     if stage.task not in ("interpolation", "orbit"):
-        said = [] if "frames" in chosen else notes
+        said = Recipe() if "frames" in chosen else made
         stage = with_lengths(stage, table, said, frame_step=usual.frame_step, resample=of_model["resample"])
         if stage.frames != chosen.get("frames", stage.frames):  # the clips that are too short are still trained on
             shorter = stage.lengths[-_MOST_FRAME_BUCKETS:]
             stage = replace(stage, frames=chosen["frames"], frame_buckets=shorter)
     elif "frames" not in chosen:
-        stage = replace(stage, **_fitted_frames(stage, table, notes))
-    height, width = _most_common_shape(table, stage, usual.size_multiple)
+        stage = replace(stage, **_fitted_frames(stage, table, made))
+    height, width = most_common_shape(table, stage, usual.size_multiple)
     if (height, width) != (stage.height, stage.width) and "height" not in chosen:
         stage = replace(stage, height=height, width=width)
-        notes.append(f"{stage.name}: an aspect ratio of {width / height:.2f}, the nearest to that of most clips")
-    changes = _fitted(stage, table, usual.size_multiple, notes, "height" in chosen, **of_model)
+        made.notes.append(f"{stage.name}: an aspect ratio of {width / height:.2f}, the nearest to that of most clips")
+    changes = _fitted(stage, table, usual.size_multiple, made, "height" in chosen, **of_model)
     steps = min(max(round(_EPOCHS * len(table), -2), _FEWEST_STEPS), _MOST_STEPS)
     return replace(stage, **changes, steps=chosen.get("steps", max(1, steps // stage.global_batch)))
-
-
-def _most_common_shape(table: SampleTable, stage: StageConfig, multiple: int) -> tuple[int, int]:
-    """Return the height and width, of about the stage's area, whose aspect ratio is nearest to that of most clips."""
-    own, *others = sizes(stage.height, stage.width, multiple, by_aspect=True)
-    aspect = stage.width / stage.height
-    choices = [own, *((h, w) for h, w in others if not math.isclose(w / h, aspect, rel_tol=_SAME_ASPECT))]
-    shapes = _distinct(table, "size", ("width", "height"))
-    clips = np.bincount(nearest_size(shapes["width"], shapes["height"], choices), shapes["count"], minlength=1)
-    return choices[int(clips.argmax())]
 
 
 def _head(
@@ -360,19 +364,20 @@ def _block(values: dict[str, Any]) -> list[str]:
 
 
 def _starts(
-    family: type[Family], usual: FineTuning, loras: Sequence[str], expert: str | None, *, all_weights: bool
+    model: ModelConfig, usual: FineTuning, loras: Sequence[str], expert: str | None, *, all_weights: bool
 ) -> dict[Expert | None, tuple[str, int]]:
     """Return for each stage its expert, and the path and rank of the LoRA that it starts from. Raises ConfigError."""
     if all_weights and usual.experts:
-        raise ConfigError("--all-weights: a model with two experts trains only as LoRAs")
+        raise bad_choice("weights", "--all-weights", "a model with two experts trains only as LoRAs")
     if all_weights and loras:
-        raise ConfigError(f"--all-weights: {loras[0]} is a LoRA; `clipmill sample convert` merges it into its model")
+        advice = "; `clipmill sample convert` merges it into its model"
+        raise bad_choice("weights", "--all-weights", f"{loras[0]} is a LoRA", advice)
     experts: list[Expert | None] = [each for each in usual.experts if expert in (None, each, each.replace("_", "-"))]
     if expert is not None and not experts:
         raise ConfigError(f"--expert {expert}: this model has {' and '.join(usual.experts) or 'only one network'}")
     starts = {}
     try:
-        read = {path: family.read_lora(Path(path)) for path in loras}
+        read = {path: _read_lora(model, usual, Path(path)) for path in loras}
         for each in experts or [None]:
             # With one stage, the user has said which expert a LoRA is for that does not say so itself.
             paths = [path for path, its in read.items() if (expert and not its.expert) or its.is_for(each)]
@@ -380,8 +385,19 @@ def _starts(
                 raise ValueError(f"a stage starts from one LoRA, not from {' and '.join(paths)}")
             starts[each] = (paths[0], read[paths[0]].rank) if paths else ("", 0)
     except ValueError as error:
-        raise ConfigError(f"--lora: {error}") from error
+        raise bad_choice("lora", "--lora", str(error)) from error
     return starts
+
+
+def _read_lora(model: ModelConfig, usual: FineTuning, path: Path) -> Adapters:
+    """One that names no expert may be of another model, and then no other name would help. Raises ValueError."""
+    family = family_class(model.family)
+    adapters = family.read_lora(path)
+    if usual.experts and adapters.expert is None and os.path.exists(model.start):
+        config = TrainConfig(output="", data=DataConfig(), stages=(usual.stage,), model=model)
+        if network := family.without_weights(config, usual.stage):
+            fitting_lora(network, path)
+    return adapters
 
 
 def _with_lora(stage: StageConfig, start: str, its_rank: int, asked_rank: int | None) -> StageConfig:
@@ -389,7 +405,7 @@ def _with_lora(stage: StageConfig, start: str, its_rank: int, asked_rank: int | 
     if stage.lora is None:
         return stage
     if start and asked_rank not in (None, its_rank):
-        raise ConfigError(f"rank: the LoRA to start from has the rank {its_rank}, which cannot change")
+        raise bad_choice("rank", "rank", f"the LoRA to start from has the rank {its_rank}, which cannot change")
     rank = its_rank or asked_rank or stage.lora.rank
     alpha = stage.lora.alpha * rank / stage.lora.rank
     return replace(stage, lora=replace(stage.lora, rank=rank, alpha=alpha, start=start))
@@ -400,7 +416,7 @@ def _kept_keys(path: str, usual: FineTuning) -> dict[str, Any]:
     try:
         record = record_of(Path(path))
     except ValueError as error:
-        raise ConfigError(str(error)) from error
+        raise bad_choice("lora", "--lora", str(error)) from error
     if record is None or record.task not in usual.tasks:  # the run's check says if the LoRA does not fit
         return {}
     keys: dict[str, Any] = {"task": record.task, "trigger_word": record.trigger_word}
@@ -435,9 +451,9 @@ _SLOWER = 0.9  # of the model's rate; below it, more than every tenth frame is a
 
 
 def with_lengths(
-    stage: StageConfig, table: SampleTable, notes: list[str], *, frame_step: int, resample: bool
+    stage: StageConfig, table: SampleTable, made: Recipe, *, frame_step: int, resample: bool
 ) -> StageConfig:
-    """Return the stage with the lengths that keep most of each clip, up to its `frames`. Changes are added to `notes`.
+    """Return the stage with the lengths that keep most of each clip, up to its `frames`. Changes are noted.
 
     Args:
         frame_step, resample: as the model's `FineTuning.frame_step` and `Family.resamples`.
@@ -452,12 +468,13 @@ def with_lengths(
 
     if resample and (slow := int(counts[clips["rate_fps"] < _SLOWER * stage.fps[0]].sum())):
         are = f"{plural(slow, 'clip')} {agreeing(slow, 'are')}"
-        notes.append(f"{stage.name}: {are} slower than {stage.fps[0]:g} fps, so frames are repeated, which may stutter")
+        slower = f"{are} slower than {stage.fps[0]:g} fps"
+        made.notes.append(f"{stage.name}: {slower}, so frames are repeated, which may stutter")
     frames, *shorter = _best_lengths(longest[counts > 0], counts[counts > 0])
     if frames < stage.frames or shorter:
         too_short = counts[longest < stage.frames].sum() / counts.sum()
-        chosen = f"frames: {frames}" + (f", frame_buckets: {shorter}" if shorter else "")
-        notes.append(f"{stage.name}: {chosen}, since {too_short:.0%} of the clips are too short for {stage.frames}")
+        chosen = {"frames": frames} | ({"frame_buckets": shorter} if shorter else {})
+        made.note_change(stage, f"{too_short:.0%} of the clips are too short for {stage.frames}", **chosen)
     return replace(stage, frames=frames, frame_buckets=(*shorter, *stage.frame_buckets))
 
 

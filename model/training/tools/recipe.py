@@ -9,6 +9,7 @@ network mostly predicts the latents and not the noise. Every rank of Muon orthog
 suits only small networks.
 """
 
+import math
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -21,7 +22,7 @@ from curation.data_files import read_yaml
 from curation.dataset.versions import Versions
 from curation.plural import plural
 from curation.storage.storage import Storage
-from model.data.buckets import sizes
+from model.data.buckets import nearest_size, sizes
 from model.data.selection import fits, select
 from model.data.shards import DataError
 from model.data.subset import subset_index
@@ -35,6 +36,7 @@ from model.training.stage_data.stage_shards import held_out_shards
 from model.training.stage_data.updates import update_shards
 
 _ENOUGH = 0.9  # of the clips are to suit a stage; else it is fitted to them
+_SAME_ASPECT = 0.1  # relative difference; 16:9 clips keep the model's 832x480
 _SIZE_MULTIPLE, _TINY_SIZE_MULTIPLE = 64, 4
 _NO_FILTERS = ("by_hand", "balance", "validation_split")
 _FEW_CLIPS, _MANY_CLIPS = 100, 10_000  # between these, 10 % of the videos are held out
@@ -97,12 +99,21 @@ class Recipe:
 
     Attributes:
         has_samples: false if an export is missing, or a stage has no sample.
+        reasons: by the key of a stage, why it was fitted to the clips.
     """
 
     text: str = ""
     notes: list[str] = field(default_factory=list)
     missing: list[str] = field(default_factory=list)
     has_samples: bool = False
+    reasons: dict[str, str] = field(default_factory=dict)
+
+    def note_change(self, stage: StageConfig, why: str, **values: Any) -> dict[str, Any]:
+        """Note why these keys of a stage get these values, and return them."""
+        changed = ", ".join(f"{key}: {str(value).lower()}" for key, value in values.items())
+        self.notes.append(f"{stage.name}: {changed}, since {why}")
+        self.reasons |= dict.fromkeys(values, why)
+        return values
 
 
 def recipe(
@@ -163,8 +174,8 @@ def recipe(
             changed = replace(preset(each, tiny=tiny), **changes)
             fitted = {}
             if table is not None:
-                fitted = _fitted_frames(changed, table, made.notes)
-                fitted |= _fitted(replace(changed, **fitted), table, multiple, made.notes)
+                fitted = _fitted_frames(changed, table, made)
+                fitted |= _fitted(replace(changed, **fitted), table, multiple, made)
             stage = {"preset": each} | ({"tiny": True, **changes} if tiny else {})
             if changed.frames == 1 and not tiny:
                 stage["image_frames"] = "near_keyframes"
@@ -263,8 +274,8 @@ def _export_with(storage: Storage, decision: str, exports: list[str], notes: lis
     return None
 
 
-def _fitted_frames(stage: StageConfig, table: SampleTable, notes: list[str]) -> dict[str, Any]:
-    """Return the change that gives a stage the one length which most clips have. It is added to `notes`."""
+def _fitted_frames(stage: StageConfig, table: SampleTable, made: Recipe) -> dict[str, Any]:
+    """Return and note the change that gives a stage the one length which most clips have."""
     lengths = _distinct(table, "length", ("frames", "rate_fps"))
     long_enough = {
         frames: np.average(fits(lengths["frames"], lengths["rate_fps"], frames, stage.fps), weights=lengths["count"])
@@ -274,24 +285,18 @@ def _fitted_frames(stage: StageConfig, table: SampleTable, notes: list[str]) -> 
     if frames == stage.frames:
         return {}
     too_short = f"{1 - long_enough[stage.frames]:.0%} of the clips are too short for {stage.frames}"
-    notes.append(f"{stage.name}: frames: {frames}, since {too_short}")
-    return {"frames": frames}
+    return made.note_change(stage, too_short, frames=frames)
 
 
 def _fitted(
-    stage: StageConfig, table: SampleTable, multiple: int, notes: list[str], keeps_size: bool = False, **of_model: bool
+    stage: StageConfig, table: SampleTable, multiple: int, made: Recipe, keeps_size: bool = False, **of_model: bool
 ) -> dict[str, Any]:
-    """What else must change in a stage for most clips to suit it. Each change is added to `notes`.
+    """What else must change in a stage for most clips to suit it. Each change is noted.
 
     Args:
         of_model: the options of `wanted_of`.
     """
     changes: dict[str, Any] = {}
-
-    def change(why: str, **values: Any) -> None:
-        changes.update(values)
-        notes.append(f"{stage.name}: {', '.join(f'{k}: {str(v).lower()}' for k, v in values.items())}, since {why}")
-
     shapes = _distinct(table, "size", ("width", "height"))
     short_sides = np.minimum(shapes["width"], shapes["height"])
     median = np.quantile(short_sides, 0.5, weights=shapes["count"], method="inverted_cdf")
@@ -300,23 +305,36 @@ def _fitted(
         lowered = max(multiple, int(median) // multiple * multiple)
         in_proportion = max(multiple, round(lowered * long_side / short_side / multiple) * multiple)
         height, width = (lowered, in_proportion) if stage.height <= stage.width else (in_proportion, lowered)
-        change(f"half of the clips have at most {median:.0f} px on their short side", height=height, width=width)
+        why = f"half of the clips have at most {median:.0f} px on their short side"
+        changes |= made.note_change(stage, why, height=height, width=width)
 
     labels = _distinct(table, "labels", ("captions",))
     bare = np.average(labels["captions"] == "", weights=labels["count"])
     most_bare = 0 if stage.trigger_word else 1 - _ENOUGH  # the trigger word is then their caption
     if stage.task == "text_to_video" and bare > most_bare and not stage.trigger_alone:
-        change(f"{bare:.0%} of the clips have no caption", uncaptioned="train")
+        changes |= made.note_change(stage, f"{bare:.0%} of the clips have no caption", uncaptioned="train")
 
     stage = replace(stage, **changes)
+    if keeps_size and most_common_shape(table, stage, multiple) != (stage.height, stage.width):
+        return changes  # with buckets, most clips would train at another size than the chosen one
     usable = select(
         table, wanted_of(stage, **of_model), sizes=sizes(stage.height, stage.width, multiple, by_aspect=False)
     )
     if usable.cropped.clips > (1 - _ENOUGH) * len(usable):
         clips = plural(usable.cropped.clips, "clip")
         why = f"{clips} would be cropped to as little as {usable.cropped.least_kept:.0%}"
-        change(why, aspect_buckets=True)
+        changes |= made.note_change(stage, why, aspect_buckets=True)
     return changes
+
+
+def most_common_shape(table: SampleTable, stage: StageConfig, multiple: int) -> tuple[int, int]:
+    """Return the height and width, of about the stage's area, whose aspect ratio is nearest to that of most clips."""
+    own, *others = sizes(stage.height, stage.width, multiple, by_aspect=True)
+    aspect = stage.width / stage.height
+    choices = [own, *((h, w) for h, w in others if not math.isclose(w / h, aspect, rel_tol=_SAME_ASPECT))]
+    shapes = _distinct(table, "size", ("width", "height"))
+    clips = np.bincount(nearest_size(shapes["width"], shapes["height"], choices), shapes["count"], minlength=1)
+    return choices[int(clips.argmax())]
 
 
 def _distinct(table: SampleTable, group: str, columns: tuple[str, ...]) -> dict[str, np.ndarray]:

@@ -15,5 +15,5 @@ gallery.onclick = async ({target}) => {
   const choice = document.getElementById("photos"), left = gallery.querySelectorAll("figure").length;
   choice.checked &&= left > 0;
   choice.nextElementSibling.textContent = `Train on ${left} uploaded photo${left === 1 ? "" : "s"}`;
-  choice.dispatchEvent(new Event("change", {bubbles: true}));
+  for (const kind of ["input", "change"]) choice.dispatchEvent(new Event(kind, {bubbles: true}));
 };

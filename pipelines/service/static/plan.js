@@ -4,6 +4,7 @@ import {make} from "./make.js";
 import {bytes, count, counted} from "./words.js";
 
 const CUDA_BYTES = 1e9; // assumed for CUDA's context and workspaces, beside the tensors
+const FITTED = {frames: "The frames are fitted to the clips", height: "The size is lowered", aspect_buckets: "Each aspect ratio trains at a size of its own"};
 const table = document.getElementById("plan"), notes = document.getElementById("notes");
 
 function clips({clips, left_out}) {
@@ -28,11 +29,23 @@ export function clearPlan() {
   notes.replaceChildren();
 }
 
-// `dataset` and `decision` are empty unless the form has chosen the clips. `fitted`: what the recipe has changed for them, and why.
-export function showPlan({stages, cpus, gpus}, dataset, decision, fitted) {
+// What the form calls a model or a LoRA.
+const titleOf = path => [...document.querySelectorAll("#run option")].find(option => option.value === path)?.text ?? path;
+
+function origin({start, lora_start}) {
+  const model = start === "random" ? "random weights" : start ? titleOf(start) : "the stage before";
+  return lora_start ? `${model}, with the LoRA of ${titleOf(lora_start)}` : model;
+}
+
+// `dataset` and `decision` are empty unless the form has chosen the clips. `reasons`: by key, why the recipe has fitted it to them.
+export function showPlan({stages, cpus, gpus}, dataset, decision, reasons) {
   const hasPhotos = stages.some(stage => stage.shapes.some(shape => shape.frames === 1));
+  const fitted = Object.keys(FITTED).filter(key => reasons[key]).map(key => `${FITTED[key]}, since ${reasons[key]}.`);
   const rows = {
     ...stages.length > 1 && {Stage: stage => stage.name},
+    "Starts from": origin,
+    "Trains": ({lora_rank, task}) => `${lora_rank ? `a LoRA of rank ${lora_rank}` : "all weights"}, for ${task.replaceAll("_", " ")}`,
+    "Trigger word": stage => stage.trigger_word || "none",
     [hasPhotos ? "Clips and photos" : "Clips"]: clips,
     "Held out": stage => stage.held_out ? counted(stage.held_out, "clip") : "no clip, so there is no held-out loss",
     "Shapes": stage => stage.shapes.map(({frames, width, height}) => `${counted(frames, "frame")} of ${width} × ${height}`).join("; "),

@@ -9,7 +9,7 @@ const refused = document.getElementById("try-refused"), preview = document.getEl
 const {run, me, admin} = panel.dataset, shown = new Map();
 const ENDED = ["succeeded", "failed", "cancelled"];
 const DOING = {queued: "It is in the queue.", starting: "A worker is starting.", stopping: "Stopping …"};
-let stages = [], image = null, offered = "", hasChosenSteps = false, asked = 0, timer;
+let stages = [], offered = "", hasChosenSteps = false, asked = 0, timer;
 
 const complain = error => complainIn(refused, error);
 const chosenStage = () => stages.find(stage => String(stage.number) === form.elements.stage.value);
@@ -103,9 +103,9 @@ async function refresh() {
   timer = setTimeout(refresh, POLL_MS);
 }
 
-// A phone's photo is made small enough for a request, and turned upright.
+// The preview is the image that is sent. A phone's photo is made small enough for a request, and turned upright.
 async function takeImage(file) {
-  refused.hidden = true;
+  refused.hidden = preview.hidden = true;
   const bitmap = await createImageBitmap(file).catch(() => { throw new Error(`${file.name} is not an image that this browser can read`); });
   const scale = Math.min(1, LONGEST_SIDE_PX / Math.max(bitmap.width, bitmap.height));
   const canvas = make("canvas", {width: Math.ceil(bitmap.width * scale), height: Math.ceil(bitmap.height * scale)});
@@ -113,7 +113,6 @@ async function takeImage(file) {
   context.fillRect(0, 0, canvas.width, canvas.height);
   context.drawImage(bitmap, 0, 0, canvas.width, canvas.height);
   Object.assign(preview, {src: canvas.toDataURL("image/jpeg", JPEG_QUALITY), hidden: false});
-  image = preview.src.split(",")[1];
 }
 
 async function submit(event) {
@@ -121,10 +120,10 @@ async function submit(event) {
   const {number, takes} = chosenStage(), {prompt, seed, generate} = form.elements;
   refused.hidden = generate.disabled = true;
   try {
-    if (takes === "image" && !image) throw new Error("Choose or drop an image first.");
+    if (takes === "image" && preview.hidden) throw new Error("Choose or drop an image first.");
     const steps = chosenSteps();
     if (!steps.length || steps.length > Number(panel.dataset.mostSteps)) throw new Error(`Choose at least one step, and at most ${panel.dataset.mostSteps}.`);
-    const inputs = {...takes === "image" && {image}, ...!prompt.disabled && {prompt: prompt.value}};
+    const inputs = {...takes === "image" && {image: preview.src.split(",")[1]}, ...!prompt.disabled && {prompt: prompt.value}};
     await ask("POST", "/api/samples", {run, stage: number, steps, seed: seed.valueAsNumber, ...inputs});
     await refresh();
   } catch (error) {

@@ -71,8 +71,9 @@ def resume_run(jobs: Jobs, run: str, changes: Sequence[str], despite: Collection
     record, changed = jobs.check_ended(run, "resume"), None
     if changes or not has_no_weights(jobs.root.url(run)):  # what it has trained on may have changed
         order = resumed_order(record, jobs.store.run_file(run), changes)
-        changed = check_run(order, *read_run_file(order, jobs.root), jobs.root, jobs.policy, jobs.ray)
-        check_not_shorter_than_saved(jobs.root.url(run), changed.text)
+        name, data = read_run_file(order, jobs.root)
+        check_not_shorter_than_saved(jobs.root.url(run), data)
+        changed = check_run(order, name, data, jobs.root, jobs.policy, jobs.ray)
     with jobs.store.lock:
         record = jobs.check_ended(run, "resume")
         if changed is not None:

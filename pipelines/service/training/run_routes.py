@@ -55,6 +55,11 @@ class StagePlan(BaseModel):
     """What a stage would train on."""
 
     name: str
+    task: str
+    trigger_word: str
+    start: str = Field(description="`model.start` for the first stage, and else empty.")
+    lora_start: str
+    lora_rank: int | None = Field(description="Null if it trains all weights.")
     clips: int
     left_out: dict[str, int] = Field(description="Clips that do not suit it, by reason.")
     held_out: int = Field(description="Held-out clips that suit it.")
@@ -136,6 +141,7 @@ class RecipeOut(BaseModel):
 
     run_file: str
     notes: list[str] = Field(description="What was fitted, and what each stage loses.")
+    reasons: dict[str, str] = Field(default={}, description="By the key of a stage, why it was fitted to the clips.")
     values: RecipeValues | None = Field(default=None, description="With `start`.")
 
 
@@ -186,7 +192,7 @@ def _fitted_recipe(jobs: Jobs, wanted: RecipeIn) -> RecipeOut:
     shards = {"dataset": storage.url(), "export": wanted.export or own, "hold": wanted.hold or ""}
     if wanted.start is None:
         made = ask_trainer("recipe", **shards, size=wanted.size, output=jobs.free_name(f"{wanted.job}-{wanted.size}"))
-        return RecipeOut(run_file=made["text"], notes=made["notes"])
+        return RecipeOut(run_file=made.pop("text"), **made)
     policy = run_policy(jobs.policy, jobs.root)
     check_start(wanted.start, policy)
     if wanted.lora is not None:
@@ -198,7 +204,7 @@ def _fitted_recipe(jobs: Jobs, wanted: RecipeIn) -> RecipeOut:
     choices = wanted.model_dump(exclude={"job", "size", "export", "hold", "photos"})
     photos = [storage.url(_photos.FOLDER)] if wanted.photos else []
     made = ask_trainer("fine_tune", **shards, roots=policy.roots, photos=photos, **choices)
-    return RecipeOut(run_file=made["text"], notes=made["notes"], values=made["values"])
+    return RecipeOut(run_file=made.pop("text"), **made)
 
 
 # ----------------------------------------------------------------------------------------------------------------------

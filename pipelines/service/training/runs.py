@@ -97,11 +97,15 @@ def replaces_a_model(output: Storage, text: str, new_text: str) -> bool:
     return False
 
 
-def check_not_shorter_than_saved(output: str, new_text: str) -> None:
-    """Raise JobError(409) for a length that the trainer would refuse, as it resumes from its newest checkpoint."""
+def check_not_shorter_than_saved(output: str, data: dict[str, Any]) -> None:
+    """Raise JobError(409) for a length that the trainer would refuse, as it resumes from its newest checkpoint.
+
+    Args:
+        data: of the run file, which is not checked yet.
+    """
     run = RunFolder(output)
-    with suppress(OSError):  # the run's own start says what is damaged
-        for stage, new in zip(run.stages, read_yaml(new_text)["stages"], strict=False):
+    with suppress(OSError, KeyError, TypeError):  # the trainer's check says what is damaged or wrong
+        for stage, new in zip(run.stages, data["stages"], strict=False):
             saved = max((each.step for each in kept_steps(run, stage)), default=0)
             if new["steps"] < saved:
                 way_out = "choose at least that length, or download an earlier step"
@@ -148,7 +152,8 @@ def check_run(
     uses_gpus = all_gpus > 0 if order.gpus is None else order.gpus
     if uses_gpus and least > all_gpus:
         said = f"too few GPUs: the run has {plural(least, 'worker')}, and the cluster has {plural(all_gpus, 'GPU')}"
-        raise JobError(422, f"{said}; use fewer workers, or no GPUs", {"workers": said})
+        fault = {"workers": said} if all_gpus else {"gpus": "the cluster has no GPU"}
+        raise JobError(422, f"{said}; use fewer workers, or no GPUs", fault)
     answer = ask_trainer(
         "check", text=yaml.safe_dump(data), roots=run_policy(policy, root).roots, datasets=root.url(),
         folder=order.folder, nodes=nodes, ranks=most, gpus=uses_gpus, estimates=order.estimates,
@@ -185,15 +190,6 @@ def _folders_among(places: Sequence[str], root: Storage) -> list[str]:
 #
 # Loading PyTorch takes far longer than an answer, so the process stays for the next question, until it has been idle.
 
-_ABOUT_A_KEY = re.compile(
-    r"(?:run file: |--from [^:]+: |stage [^:]+: )*(?:stages\.[^.]+\.)?(?P<key>[-\w.]+(?: x \w+)*):? (?P<cause>.*)"
-)
-_FIELDS = {
-    "--from": "start", "model.start": "start", "--lora": "lora", "lora.start": "lora", "--all-weights": "weights",
-    "compute.fp8_base": "weights", "--task": "task", "height x width": "size", "frames x height x width": "size",
-    "frame_buckets": "frames", "lora.rank": "rank",
-} | {key: key for key in ("task", "size", "frames", "rank", "steps", "learning_rate", "trigger_word")}  # fmt: skip
-"""The form's fields, by the options and keys with which the trainer's refusals begin."""
 _PROGRAM = "model.commands.for_service"
 _PATIENCE_S = 240.0
 _IDLE_S = 900.0
@@ -207,16 +203,9 @@ def ask_trainer(action: str, **arguments: Any) -> dict[str, Any]:
     answer = _run_program({"action": action, **arguments})
     if "error" in answer:
         message = " ".join(answer["error"].split())
-        raise JobError(403 if answer["is_forbidden"] else 422, message, _fault_in(message))
+        field, cause = answer.get("fault") or ("", in_page_words(message))
+        raise JobError(403 if answer["is_forbidden"] else 422, message, {field: cause})
     return answer
-
-
-def _fault_in(message: str) -> dict[str, str]:
-    """Return the cause as a page says it, by the field of the form that it is about, or by "" if there is none."""
-    found = _ABOUT_A_KEY.fullmatch(message)
-    if found is None or found["key"] not in _FIELDS:
-        return {"": in_page_words(message)}
-    return {_FIELDS[found["key"]]: in_page_words(found["cause"])}
 
 
 class _Program:

@@ -1,7 +1,7 @@
 """What the page Train shows: the choices of its form, and a table of the dataset's runs."""
 
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -62,7 +62,8 @@ def train_values(jobs: Jobs, root_path: str, dataset: str, copy: str, owner: str
         values |= {"name": jobs.free_name(f"{dataset}-model"), "photos": photos}
         values["only_photos"] = photos and not _has_clips(jobs, dataset)
     if copy or dataset:
-        values |= {"models": starting_models(jobs), "loras": starting_loras(jobs)}
+        models = starting_models(jobs)
+        values |= {"models": models, "loras": starting_loras(jobs, models)}
     if not dataset:
         return values | {"dataset": "", "runs": []}
     runs = [job for job in listed if job.record.kind == "run" and dataset in job.record.reads]
@@ -125,11 +126,15 @@ _DEPTH = 2  # as in models/wan
 
 
 class StartingModel(NamedTuple):
-    """A model's folder or a LoRA, and what the form calls it. `base` is the end of the path of a LoRA's model."""
+    """A model's folder or a LoRA, and what the form calls it.
+
+    Attributes:
+        trained_as: a LoRA's `start`, `task`, `trigger_word` and `rank`, as far as they are known.
+    """
 
     path: str
     title: str
-    base: str = ""
+    trained_as: dict[str, Any] | None = None
 
 
 def starting_models(jobs: Jobs) -> list[StartingModel]:
@@ -137,18 +142,24 @@ def starting_models(jobs: Jobs) -> list[StartingModel]:
     return _of_inputs_and_runs(jobs, _model_folders, _finished_models)
 
 
-def starting_loras(jobs: Jobs) -> list[StartingModel]:
-    """Return the LoRAs in the input folders, and then the runs' saved steps, the newest first."""
+def starting_loras(jobs: Jobs, models: Sequence[StartingModel] = ()) -> list[StartingModel]:
+    """Return the LoRAs in the input folders, and then the runs' saved steps, the newest first.
+
+    Args:
+        models: a record names its model without a path, so it is looked for among these.
+    """
     found = _of_inputs_and_runs(jobs, _lora_files, _saved_loras)
-    return [each._replace(base=each.base or _base_of(Path(each.path), jobs.policy)) for each in found]
+    return [each._replace(trained_as=each.trained_as or _recorded(each.path, models, jobs.policy)) for each in found]
 
 
-def _base_of(lora: Path, policy: InputPolicy) -> str:
-    with suppress(Forbidden, OSError, ValueError):  # the recipe says what is wrong with it
-        policy.check(str(lora := loras_in(lora)[0]))
+def _recorded(path: str, models: Sequence[StartingModel], policy: InputPolicy) -> dict[str, Any]:
+    with suppress(Forbidden, OSError, ValueError, KeyError, TypeError):  # the recipe says what is wrong with it
+        policy.check(str(lora := loras_in(Path(path))[0]))
         if record := read_record(lora):
-            return f"/{record.base_model}"
-    return ""
+            found = {"task": record.task, "trigger_word": record.trigger_word, "rank": record.settings["lora"]["rank"]}
+            bases = [model.path for model in models if model.path.endswith(f"/{record.base_model}")]
+            return found | ({"start": bases[0]} if bases else {})
+    return {}
 
 
 def _of_inputs_and_runs(
@@ -177,12 +188,17 @@ def _finished_models(job: Job) -> Iterator[StartingModel]:
 
 def _saved_loras(job: Job) -> list[StartingModel]:
     run, found = RunFolder(job.output), []
-    base = str(run.config.get("model", {}).get("start", "random"))
-    for stage in run.stages:
+    start = run.config.get("model", {}).get("start", "random")
+    for stage, keys in zip(run.stages, run.config.get("stages", ()), strict=True):
+        if not keys.get("lora"):
+            start = f"{job.output}/{stage.folder}/model"
+            continue
+        trained_as = {"start": start, "task": keys["task"], "trigger_word": keys.get("trigger_word", "")}
+        trained_as["rank"] = keys["lora"]["rank"]
         name = f"the run {job.record.id}" + (f", stage {stage.name}" if len(run.stages) > 1 else "")
         for saved in reversed(kept_steps(run, stage)):
             if saved.kind == "lora":
-                found.append(StartingModel(f"{job.output}/{saved.folder}", f"{name}, step {saved.step}", base))
+                found.append(StartingModel(f"{job.output}/{saved.folder}", f"{name}, step {saved.step}", trained_as))
     return found
 
 

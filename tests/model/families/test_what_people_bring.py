@@ -121,7 +121,7 @@ def test_a_start_that_does_not_suit_a_stage_is_refused_before_any_stage_trains(t
         assert not list(tmp_path.glob("run/*/checkpoints"))
         return str(refused.value)
 
-    assert "has rank 4; raise lora.rank" in refusal(wan, f"name: a, lora: {{rank: 2, start: {first}}}")
+    assert "lora.rank: 4 or more is needed" in refusal(wan, f"name: a, lora: {{rank: 2, start: {first}}}")
     assert "nothing is missing" in refusal(wan, "name: a, lora: {start: nothing}")
     high = as_of("DiffSynth", first, tmp_path / "mine_high_noise.safetensors")
     stages = [f"name: {each}, expert: {each}, lora: {{start: {high}}}" for each in ("high_noise", "low_noise")]

@@ -85,7 +85,7 @@ def test_every_field_is_explained_and_a_rendered_configuration_loads_again() -> 
         ("name: ../elsewhere", r"name '\.\./elsewhere'.*no /"),
         ("caption_weights: {spatial: 0, merged: 0}", r"caption_weights: .*one must be above 0"),
         ("lora: {alpha: .nan}", r"lora\.alpha: nan; a finite number above 0"),
-        ("task: text_to_video, frames: 1, lora: {}", r"lora: adapts the temporal layers"),
+        ("task: text_to_video, frames: 1, lora: {}", r"lora: the LoRA adapts the temporal layers"),
         ("lora: {alpha: 0}", r"lora\.alpha: 0\.0; a finite number above 0"),
         ("fps: [1, .inf]", r"fps: inf; a finite number"),
         ("name: ''", r"name ''.*not empty"),

@@ -4,101 +4,28 @@ import re
 import shutil
 import tarfile
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-import torch
-import yaml
 from PIL import Image
-from playwright.sync_api import Browser, Page, expect
-from safetensors.torch import save_file
+from playwright.sync_api import Browser, expect
 
 from curation.runs.files import protected_steps, step_folder
 from curation.storage.storage import Storage
-from model.families.wan.published import ClipShape
-from model.tasks.random_model import tiny_random_model
-from model.training.run import run
-from model.training.run_file.config_file import parse_config
 from model.video_io import VideoFileError
 from pipelines.service.uploads.photos import FOLDER as PHOTOS
-from tests.model.families.tiny_wan import write_wan
 from tests.pipelines.fake_ray import FakeRay
 from tests.pipelines.service.service_thread import serving
 from tests.pipelines.service.stepped_service import Service, exported_job
 from tests.pipelines.service.test_only_a_browser import SCREENSHOTS, Looks
+from tests.pipelines.service.train_page_user import PATIENCE_MS, User, write_lora, write_models
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), pytest.mark.usefixtures("trainer_in_process")]
-PATIENCE_MS = 90_000
-MODELS = {"wan": "2.1", "wan-5b": "2.2", "wan-a14b": "A14B"}
 
 
 @pytest.fixture(scope="module")
 def prepared(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("models")
-    for name, version in MODELS.items():
-        ClipShape(5, 32, 32, 12.0).save(write_wan(folder / name, version))
-    tiny_random_model("image_to_video", frames=3).save(folder / "x-svd")
-    return folder
-
-
-@dataclass
-class User:
-    """Somebody at the page Train."""
-
-    service: Service
-    page: Page
-    url: str
-    looks: Looks
-
-    def open_form(self, model: str | None = None) -> None:
-        self.page.goto(f"{self.url}/jobs/corpus/train")
-        self.page.get_by_label("Hold out").uncheck()
-        self.page.get_by_text("Size, rank and learning rate").click()
-        if model:
-            self.page.get_by_label("Model to start from").select_option(label=f"films/{model}")
-
-    def fill(self, **fields: str) -> None:
-        for name, value in fields.items():
-            self.page.locator(f"[id='{name}']").fill(value)
-            self.page.locator(f"[id='{name}']").blur()
-
-    def is_refused(self, words: str) -> None:
-        expect(self.page.locator("#said.bad")).to_contain_text(re.compile(words), timeout=PATIENCE_MS)
-        expect(self.page.locator("#submit-run")).to_be_disabled()
-        assert not re.search(r"--\w|body\.|stages?[. ]|clipmill ", self.page.inner_text("#said"))
-
-    def is_planned(self) -> None:
-        expect(self.page.locator("#plan:not(.outdated), #said.bad:not(:empty)").last).to_be_visible(timeout=PATIENCE_MS)
-        expect(self.page.locator("#said")).to_be_empty(timeout=PATIENCE_MS)
-
-    def start(self, name: str) -> dict:
-        self.fill(name=name)
-        self.is_planned()
-        self.page.locator("#submit-run").click()
-        self.page.wait_for_url(f"**/r/{name}")
-        return self.service.jobs.settings(name)
-
-    def train(self, name: str) -> None:
-        """Do what Ray would, on fewer sampling steps."""
-        settings = self.service.jobs.settings(name)
-        settings["data"]["workers"], settings["saving"]["validation_steps"] = 0, 1
-        run(parse_config(yaml.safe_dump(settings)))
-        self.end(name, "SUCCEEDED", 0)
-
-    def end(self, name: str, status: str, code: int) -> None:
-        """Let the attempt end, once the service has handed it to Ray."""
-        while (record := self.service.jobs.get(name).record).ray_id not in self.service.ray.jobs or not record.launched:
-            self.page.wait_for_timeout(100)
-        self.service.ray.set(name, status, code)
-        while self.service.jobs.get(name).record.ended is None:
-            self.page.wait_for_timeout(100)
-
-    def train_further(self, steps: int) -> None:
-        self.page.get_by_role("button", name="Train further").wait_for()
-        expect(self.page.locator("#length")).to_have_attribute("placeholder", re.compile(r"\d"), timeout=PATIENCE_MS)
-        self.fill(length=str(steps))
-        self.page.get_by_role("button", name="Train further").click()
+    return write_models(tmp_path_factory.mktemp("models"))
 
 
 @pytest.fixture
@@ -151,9 +78,7 @@ def test_a_run_starts_from_a_downloaded_step_and_from_one_that_stays(user: User,
 
 def test_a_wrong_value_is_refused_with_its_field_and_its_cause(user: User, tmp_path: Path) -> None:
     def lora(name: str, width: int, *layers: str) -> None:
-        shapes = {"lora_A": (2, width), "lora_B": (width, 2)}
-        pairs = {f"{layer}.{side}.weight": torch.ones(shape) for layer in layers for side, shape in shapes.items()}
-        save_file(pairs, tmp_path / f"films/{name}.safetensors")
+        write_lora(tmp_path / f"films/{name}.safetensors", width, *layers)
 
     block = "diffusion_model.blocks.0"
     lora("flux", 24, "transformer.single_transformer_blocks.0.attn.to_q")
@@ -200,13 +125,6 @@ def test_the_form_says_what_the_run_will_do(user: User) -> None:
     page.get_by_text("Run file", exact=True).click()
     user.fill(text=page.locator("#text").input_value() + "seed: 5\n")
     user.is_planned()
-    with page.expect_event("dialog") as question:
-        page.once("dialog", lambda dialog: dialog.dismiss())
-        user.fill(trigger_word="other")
-    assert "Replace the run file" in question.value.message
-    expect(page.get_by_label("Trigger word")).to_have_value("ohwx")
-
-    user.is_planned()
     page.context.set_offline(True)
     page.get_by_role("button", name="Check").click()
     user.is_refused("no connection to the service")
@@ -234,7 +152,7 @@ def test_a_failed_run_is_corrected_and_started_again_under_its_name(user: User) 
     user.fill(**{"stages.0.size": "40x40"})
     user.is_refused("^Size, width × height: 40x40")
     user.looks.at(user.page, "correct")
-    user.fill(**{"stages.0.size": "16 x 32", "stages.0.lora.rank": "4", "stages.0.trigger_word": "a: b"})
+    user.fill(**{"stages.0.size": "16 x 32", "stages.0.rank": "4", "stages.0.trigger_word": "a: b"})
     user.fill(**{"stages.0.frames": "5"})
     (stage,) = user.start("mine")["stages"]
     assert (stage["width"], stage["lora"]["alpha"], stage["trigger_word"]) == (16, 4, "a: b")
