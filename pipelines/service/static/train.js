@@ -144,6 +144,7 @@ form.addEventListener("submit", async event => {
 
 function restore() {
   readAddress();
+  for (const id of choices.keys()) document.getElementById(id)?.closest("details")?.toggleAttribute("open", true);
   plan();
 }
 
