@@ -11,12 +11,13 @@ An upload's files come in any order, so the job's folder keeps its state:
 
 import json
 import posixpath
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from curation.data_files import read_yaml
+from curation.lists.layout import ListedClip
 from curation.lists.reader import NoColumn
 from curation.plural import plural
 from curation.storage.storage import TEMPORARY_PREFIX, Storage
@@ -186,6 +187,13 @@ class _Merge:
         elif unmatched := [key for key in table.rows if key not in readers]:
             rows = plural(len(unmatched), "row names", "rows name")
             self.outcome.problems[name] = f"{rows} no video: {some_of(unmatched, most=_NAMES_SHOWN)}"
+        elif repeated := [key for key, clips in table.as_read.by_key.items() if _has_unused_rows(clips)]:
+            names = some_of(repeated, most=_NAMES_SHOWN)
+            self.outcome.problems[name] = f"it has several rows for {names}; without time spans, only the first counts"
+
+
+def _has_unused_rows(clips: Sequence[ListedClip]) -> bool:
+    return len({clip.caption for clip in clips}) > 1 and not any(clip.span for clip in clips)
 
 
 def _stem(name: str) -> str:
@@ -205,9 +213,10 @@ _NOWHERE = f"upload://{FOLDER}"  # a root at which no file is looked for on the 
 
 
 class Matches(NamedTuple):
-    """What a job would make of chosen files: the `captions` of each video, and the rest as in `Outcome`."""
+    """What a job would make of chosen files: each video's `captions` and `earlier` ones, and the rest as `Outcome`."""
 
     captions: dict[str, list[str]]
+    earlier: dict[str, list[str]]
     readers: dict[str, list[str]]
     problems: dict[str, str]
 
@@ -258,7 +267,9 @@ def preview(
         outcome = merge(folder, [chosen], new)
     readers = {usual.get(name, name): its for name, its in outcome.readers.items()}
     problems = {usual.get(name, name): why for name, why in outcome.problems.items()}
-    return Matches(folder.captions({*videos}.union(*readers.values())), readers, problems)
+    described = {*videos}.union(*readers.values())
+    before = stored.captions(described.intersection(earlier)) if stored else {}
+    return Matches(folder.captions(described), before, readers, problems)
 
 
 class UploadedCaptions:
@@ -335,6 +346,10 @@ class UploadedCaptions:
         folder = self._folder(FOLDER, place)
         batches = [self._folder(name, place) for name in self._batches()]
         return folder, merge(folder, [*batches, *more], self._arrived().union(new_videos))
+
+    def captions(self, videos: Iterable[str]) -> dict[str, list[str]]:
+        """Return the captions that these videos have in `uploads/`."""
+        return self._folder(FOLDER, self.place).captions(videos)
 
     def own(self, videos: Collection[str]) -> OwnCaptions:
         """Find the captions of these videos in `uploads/`. The videos may be gone already."""

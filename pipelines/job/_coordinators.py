@@ -28,7 +28,7 @@ from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed
 from pipelines.inputs.survey import Pending
-from pipelines.job._source_flow import Row, SourceFlow, count
+from pipelines.job._source_flow import Row, SourceFlow
 from pipelines.job.cluster.membership import Grant, Membership
 from pipelines.job.execution.division import joint_claim, part_of
 from pipelines.job.execution.executor import stream
@@ -250,7 +250,7 @@ class Coordinators:
             share.deaths = 0
             rows = committer.add_all(answer.rows)
             for uri, duration_s, status, clips in zip(*rows.select(_COUNTED).to_pydict().values(), strict=True):
-                count(self._progress, share.held.pop(uri), duration_s, status)
+                self._progress.count_video(uri, share.held.pop(uri).size, duration_s, status)
                 self._progress.clips += clips or 0
             for row in rows.select(Outage.COLUMNS).to_pylist():
                 self._outage.note(row)

@@ -60,7 +60,8 @@ class SourceFlow:
             counted = self._clips.pop(event.item, 0)
             self._progress.clips -= 0 if row and row["status"] == "ok" else counted
         if row is not None:
-            count(self._progress, self._running.pop(event.item), row["duration_s"], row["status"])
+            source = self._running.pop(event.item)
+            self._progress.count_video(source.uri, source.size, row["duration_s"], row["status"])
             if metrics is not None:
                 metrics.source(row)
         return row
@@ -84,13 +85,3 @@ def _urgency(source: Pending) -> int:
     """Return a large video's size. Others keep their order, in which an archive is read fastest."""
     size = source.size or 0
     return size if size >= _LARGE_BYTES and member_of(source.uri) is None else 0
-
-
-def count(progress: Progress, source: Pending, duration_s: float | None, status: str) -> None:
-    """A source is finished."""
-    progress.count_part(source.uri)
-    progress.sources_done += 1
-    progress.waiting.pop(source.uri, None)
-    progress.bytes_done += source.size or 0
-    progress.video_s += duration_s or 0.0
-    progress.failed += status == "failed"

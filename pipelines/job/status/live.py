@@ -28,12 +28,13 @@ EVERY_S = 2.0
 SILENT_S = 60.0  # without a word for so long, a job is taken for dead; clocks of two machines may differ by seconds
 _NEXT = 10
 _TOGETHER_S = 2.0  # the results of one batch, or of actors that started together, arrive within so long
+_ENOUGH_DONE, _ENOUGH_S = 0.05, 60.0  # a rate is known once it was measured on this fraction, or for so long
 
 
-class _Scored(NamedTuple):
-    """So many clips were scored at this time."""
+class _Mark(NamedTuple):
+    """This fraction of the work was done at this time."""
 
-    clips: int
+    done: float
     at_s: float
 
 
@@ -58,11 +59,10 @@ class Progress:
     warnings: list[str] = field(default_factory=list)  # what models said: a batch that was halved
     stage: str = "starting"
     began: float = field(default_factory=time.monotonic)
-    earlier_s: float = 0.0  # of this run, before it began with what is counted now
-    _parts: dict[str, tuple[int, float]] = field(default_factory=dict)  # by uri: what `count_part` has counted
+    _parts: dict[str, tuple[int, float, float]] = field(default_factory=dict)  # by uri: what `count_part` has counted
     usage: UsageLog = field(default_factory=UsageLog, compare=False, repr=False)
-    _first: _Scored | None = None  # the first results of a pass over clips, which had to wait for the models to load
-    _latest: _Scored | None = None  # the latest that came after those
+    _first: _Mark | None = None  # the first results of a pass, which had to wait for workers and models
+    _latest: _Mark | None = None  # the latest that came after those
 
     def warn(self, lines: Iterable[str]) -> None:
         """Add the warnings that it does not have yet."""
@@ -77,42 +77,59 @@ class Progress:
         """Begin a further pass, over so many videos or clips."""
         self.unit, self.stage, self.sources = unit, stage, number
         self.sources_done = self.earlier = self.bytes = self.bytes_done = self.failed = 0
-        self.video_s, self.earlier_s = 0.0, self.elapsed_s
+        self.video_s = 0.0
         self._first = self._latest = None
 
     def count_scored(self, clips: int, size: int) -> None:
         """Count clips of so many bytes as scored."""
         self.sources_done += clips
         self.bytes_done += size
+        self._mark(self.sources_done / self.sources)
+
+    def count_part(self, uri: str, size: int | None, fraction: float, duration_s: float) -> None:
+        """Count this fraction of an unfinished video as done, in place of the one before."""
+        self._forget_part(uri)
+        self._parts[uri] = part = int(fraction * (size or 0)), fraction * duration_s, fraction
+        self._add_video(*part[:2])
+
+    def count_video(self, uri: str, size: int | None, duration_s: float | None, status: str) -> None:
+        """Count a video as finished."""
+        self._forget_part(uri)
+        self.waiting.pop(uri, None)
+        self.sources_done += 1
+        self.failed += status == "failed"
+        self._add_video(size or 0, duration_s or 0.0)
+
+    def _forget_part(self, uri: str) -> None:
+        size, duration_s, _ = self._parts.pop(uri, (0, 0.0, 0.0))
+        self.bytes_done -= size
+        self.video_s -= duration_s
+
+    def _add_video(self, size: int, duration_s: float) -> None:
+        """Half of the work goes by bytes and half by videos: a large file has a high bit rate, so a byte costs less."""
+        self.bytes_done += size
+        self.video_s += duration_s
+        videos = self.sources_done - self.earlier + sum(fraction for *_, fraction in self._parts.values())
+        by_videos = videos / max(1, self.sources - self.earlier)
+        self._mark((by_videos + self.bytes_done / self.bytes) / 2 if self.bytes else by_videos)
+
+    def _mark(self, done: float) -> None:
         first_s = self._first.at_s if self._first else self.elapsed_s
         if self.elapsed_s - first_s < _TOGETHER_S:
-            self._first = _Scored(self.sources_done, first_s)
+            self._first = _Mark(done, first_s)
         else:
-            self._latest = _Scored(self.sources_done, self.elapsed_s)
-
-    def count_part(self, uri: str, size: int | None = 0, fraction: float = 0.0, duration_s: float = 0.0) -> None:
-        """Count this fraction of an unfinished video as done, in place of the one before. By default, nothing."""
-        before, part = self._parts.pop(uri, (0, 0.0)), (int(fraction * (size or 0)), fraction * duration_s)
-        self.bytes_done += part[0] - before[0]
-        self.video_s += part[1] - before[1]
-        if fraction:
-            self._parts[uri] = part
+            self._latest = _Mark(done, self.elapsed_s)
 
     @property
     def left_s(self) -> float | None:
-        """Wall seconds left, in proportion to the bytes of the sources (to their number where no size is known).
-        None before the first per cent. For clips, it follows from their rate since the first results."""
-        if self.unit == "clips":
-            first, latest = self._first, self._latest
-            if first is None or latest is None:
-                return None
-            return (self.sources - latest.clips) * (latest.at_s - first.at_s) / (latest.clips - first.clips)
-        total, done = self.bytes, self.bytes_done
-        if not total:
-            total, done = self.sources - self.earlier, self.sources_done - self.earlier
-        if not done or done < 0.01 * total:
+        """Wall seconds left, at the rate since the first results. None until that is known."""
+        first, latest = self._first, self._latest
+        if first is None or latest is None:
             return None
-        return (self.elapsed_s - self.earlier_s) * (total - done) / done
+        done, took_s = latest.done - first.done, latest.at_s - first.at_s
+        if done <= 0 or (done < _ENOUGH_DONE and took_s < _ENOUGH_S):
+            return None
+        return round(max(0.0, 1 - latest.done) * took_s / done, 1)
 
 
 @dataclass(frozen=True)
@@ -165,7 +182,7 @@ def describe(progress: Progress, ended: str | None = None) -> LiveJob:
         next=list(islice(progress.waiting, _NEXT)),  # one step of the interpreter: the driver changes it meanwhile
         video_s=round(progress.video_s, 3),
         elapsed_s=round(progress.elapsed_s, 1),
-        left_s=None if progress.left_s is None else round(progress.left_s, 1),
+        left_s=progress.left_s,
         written=time.time(),
         ended=ended,
         unit=progress.unit,

@@ -23,7 +23,7 @@ export function listChosen(table, files, listing) {
   const names = Object.keys(listing?.rows ?? {}).sort((a, b) => isProblem(b) - isProblem(a) || a.localeCompare(b, undefined, {numeric: true}));
   const rows = names.slice(0, ROWS_SHOWN).map(name => {
     const [kind, text] = listing.rows[name];
-    return make("tr", {}, make("td", {}, name), make("td", {className: "number soft"}, bytes(files.get(name).size)), make("td", {className: CLASSES[kind]}, text));
+    return make("tr", {}, make("td", {}, name), make("td", {className: "number soft"}, files.has(name) ? bytes(files.get(name).size) : "in the dataset"), make("td", {className: CLASSES[kind]}, text));
   });
   if (names.length > rows.length) rows.push(make("tr", {}, make("td", {colSpan: 3, className: "soft"}, `and ${counted(names.length - rows.length, "more file")}`)));
   table.tBodies[0].replaceChildren(...rows);

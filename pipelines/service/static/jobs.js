@@ -67,7 +67,7 @@ function spec() {
   return data;
 }
 
-// Say what is wrong beside the fields that it is wrong with, and go to the first of them.
+// Say what is wrong beside the fields that it is wrong with, and go to the first of them. Returns their labels.
 function mark(faults) {
   const named = [...form.elements].filter(field => field.name), within = (key, section) => key === section || key.startsWith(`${section}.`);
   for (const field of named) {
@@ -82,9 +82,10 @@ function mark(faults) {
     fault.textContent = text;
     fault.hidden = false;
   }
-  const first = named.find(field => field.getAttribute("aria-invalid"));
+  const marked = named.filter(field => field.getAttribute("aria-invalid")), [first] = marked;
   for (let around = first?.closest("details"); around; around = around.parentElement.closest("details")) around.open = true;
   first?.focus();
+  return marked.map(field => field.labels[0].textContent);
 }
 
 document.addEventListener("change", event => {
@@ -141,8 +142,8 @@ form?.addEventListener("submit", async event => {
     refresh();
   } catch (error) {
     said.className = "said bad";
-    said.textContent = error.message;
-    mark(error.faults ?? {});
+    const labels = mark(error.faults ?? {});
+    said.textContent = labels.length ? `Nothing was submitted. Correct ${labels.join(" and ")}.` : error.message;
   }
   button.disabled = false;
 });
@@ -256,7 +257,7 @@ function statusWords(job, progress) {
   if (isOutOfReach(job)) return `It was ${job.state} when Ray last answered.`;
   if (ENDED.includes(job.state) && progress?.has_unfinished_upload) return "Its upload is unfinished. Drop the same files on Add videos, or press Add there without files to curate those that have arrived.";
   const facts = [job.waits_for && `It ${job.waits_for}.`, progress?.stage];
-  if (progress?.video_hours_per_hour) facts.push(`${progress.video_hours_per_hour.toFixed(1)} video-hours per hour`);
+  if (progress?.video_hours_per_hour) facts.push(`${clock(3600 * progress.video_hours_per_hour)} of video per hour`);
   if (progress?.stage === "curating" && progress.left_s !== null) facts.push(`about ${clock(progress.left_s)} left`);
   if (progress?.training?.left_s) facts.push(`about ${clock(progress.training.left_s)} left in this stage, until ${date(Date.now() + 1000 * progress.training.left_s)}`);
   if (job.only_scoring_failed) return `Its clips can be used as before, but the captions or scores were not added. For the operator: ${job.message}`;

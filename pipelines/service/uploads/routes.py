@@ -143,7 +143,8 @@ class Listing:
     """What becomes of chosen files.
 
     Attributes:
-        rows: by name, what to say about a file. A sidecar that is shown as its video's caption has none.
+        rows: by name, what to say about a file, or about a video of the job that gets a caption.
+            A sidecar that is shown as its video's caption has none.
         uploads: the files to send, but for photos and their captions; the videos first.
         photos: each with its file of a caption, if it has one.
         is_curated: whether there is anything for a job to do.
@@ -172,8 +173,10 @@ def listing(storage: Storage | None, body: bytes) -> Listing:
     for name in found.uploads:
         if name in left_out:
             found.rows[name] = "problem", f"left out: {left_out[name]}"
-        elif row := _row(name, matches, sizes):
+        elif row := _row(name, matches):
             found.rows[name] = row
+    for video in matches.captions.keys() - sizes.keys():
+        found.rows[video] = _video_row(video, matches)
     if not found.is_curated:  # captions would wait for a job that is never queued
         found.uploads = []
     for photo, caption in found.photos.items():
@@ -196,17 +199,22 @@ def _photo_captions(names: Mapping[str, int]) -> dict[str, str | None]:
     return {name: texts.get(posixpath.splitext(name)[0]) or texts.get(name) for name in chosen}
 
 
-def _row(name: str, matches: Matches, chosen: Mapping[str, int]) -> tuple[Kind, str] | None:
+def _row(name: str, matches: Matches) -> tuple[Kind, str] | None:
     if has_films_name(name):
-        return _caption_row(matches.captions.get(name, []))
+        return _video_row(name, matches)
     if name in matches.problems:
         return "problem", matches.problems[name]
     readers = matches.readers.get(name, [])
-    if len(readers) == 1 and readers[0] not in chosen:
-        kind, caption = _caption_row(matches.captions.get(readers[0], []))
-        return kind, f"for {readers[0]}: {caption}"
     is_shown_with_video = len(readers) == 1 and posixpath.basename(name).startswith(_stem(readers[0]))
     return ("note", f"describes {plural(len(readers), 'video')}") if readers and not is_shown_with_video else None
+
+
+def _video_row(video: str, matches: Matches) -> tuple[Kind, str]:
+    captions = matches.captions.get(video, [])
+    kind, text = _caption_row(captions)
+    if (earlier := matches.earlier.get(video, captions)) != captions:
+        text += f" (replaces “{_caption_row(earlier)[1]}”)"
+    return kind, text
 
 
 def _stem(name: str) -> str:

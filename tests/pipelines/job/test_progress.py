@@ -22,17 +22,29 @@ from tests.media import film
 
 
 def test_the_line_says_videos_clips_speed_errors_and_time_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    progress = Progress(sources=10, sources_done=4, bytes=1000, bytes_done=250, clips=57, video_s=3600.0, failed=1)
-    progress.stage, progress.began = "curating", 100.0
-    monkeypatch.setattr("time.monotonic", lambda: 280.0)
+    clock = [160.0]  # its workers took a minute to start
+    monkeypatch.setattr("time.monotonic", lambda: clock[0])
+    progress = Progress(sources=10, bytes=1000, clips=57, stage="curating", began=100.0)
+    for video in range(4):
+        assert ("left" in line(progress)) == (video > 1)
+        clock[0] += 30
+        progress.count_video(str(video), 100, 900.0, "ok" if video else "failed")
     assert line(progress) == (
-        "curating, 4/10 videos, 57 clips, 20 video-hours per hour, 1 failed, 3:00 so far, about 9:00 left"
+        "curating, 4/10 videos, 57 clips, 20 video-hours per hour, 1 failed, 3:00 so far, about 3:00 left"
     )
-    progress.bytes_done = 0
-    assert "left" not in line(progress)
-    unknown = Progress(sources=10, sources_done=4, earlier=2, stage="curating", began=100.0)
-    assert unknown.left_s == 540.0, "without sizes, in proportion to the number"
     assert duration(3 * 3600 + 62) == "3:01:02"
+
+
+@pytest.mark.parametrize("has_sizes", [True, False])
+def test_the_time_left_holds_when_large_videos_go_first(monkeypatch: pytest.MonkeyPatch, has_sizes: bool) -> None:
+    """As measured on real videos, the cost grows with the square root of the size."""
+    clock, sizes = [0.0], [400] * 4 + [16] * 30
+    monkeypatch.setattr("time.monotonic", lambda: clock[0])
+    progress = Progress(sources=len(sizes) + 5, sources_done=5, earlier=5, bytes=sum(sizes) * has_sizes, began=0.0)
+    for video, size in enumerate(sizes[:4]):
+        clock[0] += size**0.5
+        progress.count_video(str(video), size if has_sizes else None, 1.0, "ok")
+    assert progress.left_s == (pytest.approx(30 * 16**0.5, rel=0.2) if has_sizes else pytest.approx(30 * 400**0.5))
 
 
 def test_without_a_terminal_lines_are_few_and_whole() -> None:

@@ -204,11 +204,12 @@ def test_the_newest_caption_counts_whatever_its_file_and_the_page_foretells_it(s
     upload(service, videos("a.mp4", "b.mp4") | layouts[first]({"a.mp4": "a cat", "b.mp4": "a bird"}))
     run_job(service)
     for name, layout in layouts.items():
-        files = layout({"a.mp4": f"from {name}"})
+        files, earlier = layout({"a.mp4": f"from {name}"}), captions_in(folder)["a.mp4"]
         sizes = {each: len(data) for each, data in files.items()}
         body = json.dumps({"sizes": sizes, "attached": list(files)}).encode() + b"\n" + b"".join(files.values())
         rows = service.http.post("/api/uploads/match?job=phone", content=body).json()["rows"]
-        assert list(rows.values()) == [["caption", f"for a.mp4: from {name}"]]
+        assert rows.pop("a.mp4") == ["caption", f"from {name} (replaces “{earlier}”)"]
+        assert all(row == ["note", "describes 1 video"] for row in rows.values())
         upload(service, files)
         assert captions_in(folder) == {"a.mp4": f"from {name}", "b.mp4": "a bird"}
 

@@ -124,8 +124,13 @@ def test_captions_alone_correct_those_of_the_dataset(served, page):
     served.service.jobs.unpause("the test")
     row = page.locator("[data-job=phone]")
     row.get_by_role("button", name="Add videos").click()
-    choose(row, {"a.txt": b"a lion", "captions.csv": b"file_name,caption\nb.mp4,an eagle"})
-    assert listed(row) == {"a.txt": "for a.mp4: a lion", "captions.csv": "for b.mp4: an eagle"}
+    choose(row, {"a.txt": b"a lion", "captions.csv": b"file_name,caption\nb.mp4,an eagle\nb.mp4,an owl"})
+    assert listed(row) == {
+        "a.mp4": "a lion (replaces “a cat”)",
+        "b.mp4": "an eagle (replaces “a bird”)",
+        "captions.csv": "it has several rows for b.mp4; without time spans, only the first counts",
+    }
+    page.screenshot(path=SCREENSHOTS / "uploads/replaced.png", full_page=True)
     row.get_by_role("button", name="Add", exact=True).click()
     shows(row.locator(".state"), "running")
     assert captions_in(folder) == {"a.mp4": "a lion", "b.mp4": "an eagle"}
@@ -135,6 +140,12 @@ def test_an_archive_alone_leaves_no_job(served, page):
     new_job(page, "zipped", {"videos.zip": b"PK"}).click()
     shows(page.locator("#said"), "None of the files can be used", "archives are not unpacked")
     assert not (served.service.folder / "data/zipped").exists()
+
+
+def test_a_wrong_name_is_refused_in_the_forms_words(served, page):
+    new_job(page, "my films", videos("a.mp4")).click()
+    expect(page.locator("#said")).to_have_text("Nothing was submitted. Correct Name.", timeout=PATIENCE_MS)
+    shows(page.locator("#f-output-fault"), "'my films' is not a name")
 
 
 def test_a_double_click_submits_once_and_a_search_does_not_hold_up_the_upload(served, page):
