@@ -1,4 +1,4 @@
-"""Messages that end in a command to run. A page shows only their fact, and offers a button for the command."""
+"""Messages that end in a command or an option. A page shows only their fact, and may offer a button for the rest."""
 
 from typing import Any, Literal
 
@@ -14,9 +14,9 @@ class Advised(str):
 
     fact: str
     advice: str
-    remedy: Remedy
+    remedy: Remedy | None
 
-    def __new__(cls, fact: str, advice: str, remedy: Remedy) -> Advised:
+    def __new__(cls, fact: str, advice: str, remedy: Remedy | None = None) -> Advised:
         text = super().__new__(cls, without_secrets(fact + advice))  # `public` passes over subclasses of str
         text.fact, text.advice, text.remedy = without_secrets(fact), advice, remedy
         return text

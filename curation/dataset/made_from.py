@@ -32,12 +32,13 @@ OF_SHARDS = ".made-from.json"
 UNFINISHED = "the export is being written, or was interrupted"
 UNRECORDED = "it has no record of what it was made from"
 _CHANGES = {
-    "decision": "the decision has changed since",
-    "edits": "clips were edited since",
     "clips": "clips were added, removed or scored since",
+    "edits": "clips were edited since",
+    "decision": "the decision has changed since",
     "choices": "it was written with other choices",
     "shards": "the shards were changed since",
 }
+"""Causes come before their effects: a decision's rows follow the clips and their edits."""
 _NOTES = ("tag:", "reviewed:", "audit:", "concept:")
 """Fields of the journal that reach a result only by way of a decision or a column."""
 
@@ -51,7 +52,7 @@ def why_stale(recorded: MadeFrom, now: MadeFrom) -> str:
     """Return what has changed since a result was made, as a clause; "" if the result is current."""
     if not recorded:
         return UNRECORDED
-    return next((_CHANGES[key] for key in now if recorded.get(key) != now[key]), "")
+    return next((why for key, why in _CHANGES.items() if key in now and recorded.get(key) != now[key]), "")
 
 
 def digest(*values: Any) -> str:

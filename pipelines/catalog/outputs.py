@@ -72,8 +72,8 @@ def as_owner_of_report(storage: Storage, name: str, write: Callable[[], None]) -
 
     try:
         despite_removals(storage, attempt)
-    except Revoked as error:
-        log.warning("the report was left to a later command (%s)", error)
+    except Revoked as error:  # as when the report of one edit is overtaken by that of the next
+        log.debug("the report was left to a later command (%s)", error)
 
 
 def is_report_unfinished(storage: Storage, name: str) -> bool:

@@ -29,7 +29,7 @@ from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.files import routes
 from pipelines.dashboard.common.invalid_request import validation_message
 from pipelines.dashboard.common.navigation import dataset_link
-from pipelines.dashboard.common.notices import JobNotice, outdated_notice, read_job
+from pipelines.dashboard.common.notices import JobNotice, outdated_notice, read_job, reload_after_takedowns
 from pipelines.dashboard.common.page import advise, background, fault, frame, head, html, notice, problem, query
 from pipelines.dashboard.common.proxy import PublicUrl, answer_only_at
 from pipelines.dashboard.common.registry import Registry, Runs, real_place
@@ -187,6 +187,7 @@ def _pages(registry: Registry, runs: Runs, base: str, home_name: str) -> None:
         try:
             if not dataset.is_open or await background(dataset.is_large):
                 await ui.context.client.connected()  # from here on, the page can show progress
+            await reload_after_takedowns(dataset.dataset)
             scores = await background(dataset.refresh)
         except (DatasetError, SchemaError, OSError) as error:
             notice(str(error), bad=True)

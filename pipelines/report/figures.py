@@ -46,6 +46,7 @@ WORDS = {
 
 _AXIS_MARGIN = 0.05  # of the axis; a handle at its very end would mean no threshold
 _NARROWEST_BAR = 0.8  # percent of the axis: bars stay visible beside a distant threshold
+_FLIPS_AT, _TWO_LABELS = 75, 50  # percent of the frame: where a threshold's label turns left, and the room for two
 _COUNT_TICKS = 3  # at most; the plot is low
 _GREYS = {
     "lost_transition": 22,
@@ -147,7 +148,12 @@ def histogram(
     for key, side in (("min", "low"), ("max", "high")):
         if resolved and key in resolved and low <= resolved[key] <= high:
             place = 100 * (resolved[key] - low) / (high - low)
-            lines.append({"x": place, "side": side, "value": value(resolved[key])})
+            lines.append({"x": place, "side": side, "value": value(resolved[key]), "flips": place > _FLIPS_AT})
+    if len(lines) == 2 and abs(lines[0]["x"] - lines[1]["x"]) < _TWO_LABELS:
+        both = f"{lines[0]['value']} to {lines[1]['value']}"
+        left, right = sorted(lines, key=lambda line: line["x"])
+        left["value"], right["value"] = ("", both) if left["x"] > 100 - _TWO_LABELS else (both, "")
+        right["flips"] = True
     ticks = [{"x": 100 * (t - low) / (high - low), "text": text} for t, text in marks(low, high)]
     counts = [{"y": 100 * scale(n) / top, "text": _short_count(n)} for n in _count_ticks(max(bins, default=0), root)]
     figure = {"bars": bars, "lines": lines, "ticks": ticks, "counts": counts}

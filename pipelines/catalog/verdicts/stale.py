@@ -88,11 +88,11 @@ def stale_words(affected: int, scores: Counter[str], dataset: str, decision: str
     named = ", ".join(list(+scores)[:_NAMED]) + (", ..." if len(+scores) > _NAMED else "")
     fact = (
         f"{affected} {'clip has' if affected == 1 else 'clips have'} stale scores, measured on another crop or time "
-        f"range than the exported one ({named})"
+        f"range than the exported one"
     )
-    advice = f"; update them with `{command}`"
+    advice = f" ({named}); update them with `{command}`"
     if own:  # no page can name a scorer's code
-        return [f"{fact}{advice}, adding --scorer for {', '.join(own)}"]
+        return [Advised(fact, f"{advice}, adding --scorer for {', '.join(own)}")]
     return [Advised(fact, advice, "rescore")]
 
 

@@ -16,7 +16,7 @@ from pipelines.catalog.words.display import shown_with_outline
 from pipelines.dashboard.browse.browser import Browser
 from pipelines.dashboard.browse.scoring import outstanding
 from pipelines.dashboard.common.datasets import OpenDataset, WhatIf
-from pipelines.dashboard.common.page import dressed, macro, part
+from pipelines.dashboard.common.page import dressed, is_read_only, macro, part
 from pipelines.dashboard.common.view import View
 from pipelines.report.cards import EXAMPLES, Card, at_edges, compared_column
 
@@ -119,4 +119,4 @@ def uncaptioned(data: OpenDataset, view: View) -> int:
 
 
 def next_step_html(view: View, kept: int, without_caption: int) -> str:
-    return _macro("next_step", kept, without_caption, view.saved is not None)
+    return _macro("next_step", kept, without_caption, view.saved is not None, is_read_only())

@@ -7,6 +7,7 @@ from nicegui import ui
 
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, outdated
+from pipelines.catalog.outputs import removals
 from pipelines.catalog.words import formatting
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.navigation import dataset_link
@@ -58,6 +59,19 @@ class JobNotice:
         self._words.text = job_words(job) if job else "The job has finished since this page was loaded."
         self._progress.set_visibility(job is not None)
         self._result.set_visibility(job is None)
+
+
+async def reload_after_takedowns(dataset: Dataset) -> None:
+    """An open page must not go on showing a video that was taken down. Its link holds its unsaved rules."""
+    before = await background(removals, dataset.storage)
+
+    async def look() -> None:
+        with suppress(OSError):  # a store that does not answer
+            now = running, _ = await background(removals, dataset.storage)
+            if now != before and not running:
+                ui.navigate.reload()
+
+    ui.timer(_LOOK_S, look, immediate=False)
 
 
 # ----------------------------------------------------------------------------------------------------------------------

@@ -89,16 +89,17 @@ async def background[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kw
     return await in_thread(partial(work, *args, **kwargs))
 
 
-def may_change() -> bool:
-    """Whether the person at this page may write to the dataset; a sentence on the page where not.
-
-    A service that mounts the dashboard says so in the request's scope (`may_change`); on its own everybody may.
-    """
+def is_read_only() -> bool:
+    """Whether the person at this page may only look. A service that mounts the dashboard says so in the request."""
     request = ui.context.client.request
-    if request is None or request.scope.get("may_change", True):
-        return True
-    ui.notify(why_read_only(request), type="negative")
-    return False
+    return request is not None and not request.scope.get("may_change", True)
+
+
+def may_change() -> bool:
+    """The opposite, for a change that was asked for. A refusal is said on the page."""
+    if is_read_only():
+        ui.notify(why_read_only(ui.context.client.request), type="negative")
+    return not is_read_only()
 
 
 def fault(error: Exception) -> str:

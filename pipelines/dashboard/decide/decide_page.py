@@ -30,7 +30,17 @@ from pipelines.dashboard.common.datasets import OpenDataset, WhatIf
 from pipelines.dashboard.common.examples import Examples, edges_html
 from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.notices import outdated_words
-from pipelines.dashboard.common.page import Abandoned, background, figure, html, may_change, notify, part, query
+from pipelines.dashboard.common.page import (
+    Abandoned,
+    background,
+    figure,
+    html,
+    is_read_only,
+    may_change,
+    notify,
+    part,
+    query,
+)
 from pipelines.dashboard.common.save_dialog import ApplyDialog, SaveDialog, save_decision
 from pipelines.dashboard.common.task import Cancelled, Export, exported_words
 from pipelines.dashboard.common.view import View, read_view, view_of
@@ -77,6 +87,7 @@ class DecidePage:
                     ui.menu_item(name, on_click=partial(self._take_preset, name))
             self._save_as = ui.button("Save as", on_click=self._ask_name).props("unelevated no-caps").mark("save")
             self.export = ui.button("Export shards", on_click=self._export).props("outline no-caps")
+            self._save_as.visible = self.export.visible = not is_read_only()
             with ui.button("Download").props("outline no-caps icon-right=arrow_drop_down"), ui.menu():
                 ui.menu_item("CSV", on_click=lambda: self._download("csv"))
                 ui.menu_item("Parquet", on_click=lambda: self._download("parquet"))
@@ -116,7 +127,7 @@ class DecidePage:
 
     def offer_training(self, train_link: str) -> None:
         """Add the link to the page Train, if there is one."""
-        if train_link:
+        if train_link and not is_read_only():
             with self._next_steps:
                 html(part("to_train", train_link.format(dataset=self.data.name))).classes("button-link")
 
@@ -306,7 +317,7 @@ class DecidePage:
         self.switches.update()
         self.anew.set_visibility(False)
         self.export.set_enabled(self.view.saved is not None)
-        self.to_trainer.set_enabled(self.what.outcome.kept[0] > 0)
+        self.to_trainer.set_enabled(self.what.outcome.kept[0] > 0 and bool(self.view.saved or not is_read_only()))
 
     def _note(self, clips: int, outdated: bool) -> str:
         """What a person must know before exporting: that nothing is saved or can be, or that the dataset has changed
