@@ -89,6 +89,7 @@ def server(root: Path, others: Path) -> Iterator[str]:
     make_dataset(rescored, clips=12, change=lambda i, row: row.update(motion_coarse=float(i % 5)))
     decide(str(copied_dataset(others / "copied")), {"height": {"min": 1}}, "default")
     masked_dataset(others / "masked")
+    decide(str(make_dataset(others / "edited", clips=8)), {"height": {"min": 1}}, "default")
     names = ("copied", "empty", "single", "bare", "fresh", "older", "failing", "nan", "torn", "grown", "rescored")
     roots = [
         root,
@@ -96,6 +97,7 @@ def server(root: Path, others: Path) -> Iterator[str]:
         flawed_dataset(others / "flawed"),
         others / "masked",
         others / "mixed",
+        others / "edited",
         others / "behind",
         curate(logo_videos(others / "logos"), others / "marked"),
         topic_dataset(others / "topics"),

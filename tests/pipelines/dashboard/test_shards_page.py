@@ -30,6 +30,7 @@ from tests.pipelines.dashboard.pages import serving_app
 from tests.pipelines.dashboard.written_runs import add_batch, write_run
 from tests.pipelines.decisions import decide
 from tests.pipelines.export.cropping import flawed_dataset
+from tests.pipelines.export.long_clips import long_dataset
 from tests.synthetic import make_dataset
 
 ALL = {"height": {"min": 1}}
@@ -195,6 +196,18 @@ def test_shards_are_current_after_a_takedown_and_unsaved_filters_are_pointed_out
     expect(laptop.locator(".state")).to_have_text("current")
     expect(laptop.locator("main")).not_to_contain_text(re.compile("scored since|outdated"))
     expect(laptop.get_by_role("alert")).to_contain_text("not saved")
+
+
+def test_a_trim_is_named_as_the_cause_and_its_note_lists_no_columns(laptop, address, folder):
+    root = long_dataset(folder / "trimmed")
+    export(str(root), "default")
+    clips = clipmill.open(root)
+    clips.trim_clip(max(clips, key=lambda clip: clip.duration_s).clip_id, end=2.0)
+    laptop.goto(f"{address}/d/trimmed/shards")
+    expect(laptop.locator(".why")).to_have_text("Clips were edited since.")
+    laptop.get_by_role("button", name="Write shards").click()
+    expect(laptop.locator("#outcome")).to_contain_text("1 clip has stale scores")
+    expect(laptop.locator("#outcome")).not_to_contain_text("motion_coarse")
 
 
 def test_shards_that_went_stale_behind_the_page_are_not_downloaded(laptop, address, out):

@@ -2,6 +2,7 @@
 
 import json
 import re
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +10,8 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from curation.dataset import schema
+from curation.storage.storage import Storage
+from pipelines.catalog.outputs import as_owner_of_report
 from pipelines.catalog.words.formatting import clock, percent
 from pipelines.report.figures import histogram
 from pipelines.report.page import as_json, write_report
@@ -227,3 +230,15 @@ def test_the_axis_of_counts_follows_the_scale_of_the_bars() -> None:
     assert drawn["root"]
     heights = {level["text"]: level["y"] for level in drawn["counts"]}
     assert heights == pytest.approx({"400k": 100 * 0.1**0.5, "2M": 100 * 0.5**0.5, "4M": 100})
+
+
+def test_a_report_that_the_next_one_overtakes_ends_silently(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    def overtaken() -> None:
+        later = threading.Thread(target=as_owner_of_report, args=(storage, "default", lambda: None))
+        later.start()
+        later.join()
+        storage.write("report.html", b"outdated")
+
+    storage = Storage(tmp_path)
+    as_owner_of_report(storage, "default", overtaken)
+    assert (storage.exists("report.html"), caplog.text) == (False, "")
