@@ -151,3 +151,4 @@ function restore() {
 addEventListener("hashchange", restore);
 addEventListener("pageshow", event => event.persisted && restore());
 restore();
+form.hidden = false; // what was typed before now would not be among the choices

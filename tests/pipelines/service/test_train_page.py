@@ -61,7 +61,7 @@ def test_a_run_is_prepared_started_tried_and_copied(served: Proxied, browser: Br
         looks.at(page, "train")
         expect(page.locator("#plan")).to_contain_text("Clips2Held out1 clip")
         expect(page.locator("#plan")).to_contain_text("100 steps of 1 clip, so it sees each clip 50 times")
-        expect(page.get_by_label("What it makes")).to_have_text("Image to video")
+        expect(page.get_by_label("What it makes")).to_have_value("image_to_video")
         expect(page.get_by_label("Trigger word")).to_be_hidden()
         expect(page.get_by_label("Frames")).to_have_attribute("placeholder", "3")
         assert "validation_split" in read_decision(Dataset(data / "corpus"), "default")["rules"]
