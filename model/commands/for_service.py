@@ -214,7 +214,7 @@ def _describe_data(
                 "name": stage.name,
                 "task": stage.task,
                 "trigger_word": stage.trigger_word,
-                "start": "" if stages else config.model.start,
+                "start": config.model.start if stage is pinned.stages[0] else "",
                 "lora_start": stage.lora.start if stage.lora else "",
                 "lora_rank": stage.lora and stage.lora.rank,
                 "clips": sum(map(len, data.selections)),

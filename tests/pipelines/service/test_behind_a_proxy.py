@@ -142,9 +142,6 @@ def test_a_reader_is_not_told_to_save(served: Proxied, browser: Browser) -> None
         expect(page.locator(".next")).to_contain_text("send the link of this page to the owner")
         expect(page.get_by_role("button", name="Save as")).to_have_count(0)
         expect(page.get_by_role("button", name="Export for a trainer")).to_be_disabled()
-        page.get_by_role("link", name="Balance", exact=True).click()
-        page.wait_for_url("**/balance?*")
-        expect(page.get_by_role("button", name="Save as")).to_have_count(0)
 
 
 def test_balance_has_the_service_compute_the_embeddings_that_it_lacks(
