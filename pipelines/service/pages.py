@@ -66,8 +66,10 @@ def pages(jobs: Jobs, tokens: TokenStore | None, failures: Failures, *, https: b
     def run_file(run: str, request: Request) -> Response:
         """With each `change=KEY=VALUE` of the form for a copy."""
         jobs.get_run(run)
-        order = RunOrder(jobs.store.run_file(run), run, changes=request.query_params.getlist("change"))
-        text = yaml.safe_dump(public(read_run_file(order, jobs.root)[1]), sort_keys=False, allow_unicode=True)
+        settings = jobs.settings(run)
+        if changes := request.query_params.getlist("change"):
+            _, settings = read_run_file(RunOrder(jobs.store.run_file(run), run, changes=changes), jobs.root)
+        text = yaml.safe_dump(public(settings), sort_keys=False, allow_unicode=True)
         return PlainTextResponse(text, headers={"Cache-Control": "no-store"})
 
     @router.get("/service/{name}.js")

@@ -293,7 +293,7 @@ class ScoreCard:
             if share is not None:
                 numbers[key] = float(write_share(share).removesuffix("%"))
         for key, number in numbers.items():
-            if number is not None and number % 1 == 0:
+            if number is not None and number % 1 == 0 and abs(number) < EXACT_FLOATS:
                 number = int(number)  # a field writes 50.0 or 50, depending on its last value
             self.fields[key].value = None if is_large_integer(number) else number  # the card's words have its digits
 
