@@ -72,7 +72,7 @@ _PARTS = (
     _Part("III", "finetune", ("text-to-video-576",), _MINI_FINETUNING, _TINY_FINETUNING),
 )
 _FULL = {
-    "compute": {"compile": True, "frozen_precision": "bf16"},
+    "compute": {"frozen_precision": "bf16"},
     "model": {"start": "path/to/stable-diffusion-2-1-base"},
 }
 _TINY = {
