@@ -1,28 +1,17 @@
 """What the environment says about the user, and variables for libraries that take a setting in no other way."""
 
 import os
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-SCRATCH = "CLIPMILL_SCRATCH"
-"""The environment variable that names a worker's own folder, which is deleted when the worker is killed."""
 SEGMENT_COPIES = "CLIPMILL_SEGMENT_COPIES"
-"""The one that names a job's folder of `curation.storage.segment_copies`."""
+"""The environment variable that names a job's folder of `curation.storage.segment_copies`."""
 
 
 def config_folder() -> Path:
     """Return the folder of this user's own files of Clipmill. It may not exist yet."""
     return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "clipmill"
-
-
-def scratch_folder() -> tempfile.TemporaryDirectory[str]:
-    """Return a temporary folder for large files. In a worker, it lies in the worker's own folder."""
-    own = os.environ.get(SCRATCH)
-    if own is not None:
-        os.makedirs(own, mode=0o700, exist_ok=True)
-    return tempfile.TemporaryDirectory(prefix="clipmill-", dir=own)
 
 
 @contextmanager

@@ -10,5 +10,6 @@ hooks.FUNCTIONS.update(
         "before_adding": "pipelines.choices.front:hold_before_adding",
         "before_replacing": "pipelines.choices.front:hold_before_replacing",
         "after_storing": "pipelines.choices.joined_columns:follow_footage",
+        "videos_with_choices": "pipelines.choices.by_clip:videos_with_choices",
     }
 )

@@ -8,7 +8,13 @@ from pkgutil import resolve_name
 from typing import Any, Literal
 
 Hook = Literal[
-    "finish_removal", "finish_pruning", "finish_choices", "before_adding", "before_replacing", "after_storing"
+    "finish_removal",
+    "finish_pruning",
+    "finish_choices",
+    "before_adding",
+    "before_replacing",
+    "after_storing",
+    "videos_with_choices",
 ]
 
 FUNCTIONS: dict[Hook, str] = {}

@@ -19,10 +19,11 @@ from contextlib import contextmanager, suppress
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Any
-from uuid import uuid4
 
+from curation import scratch
 from curation.dataset.telemetry import VARIABLE as LOG
-from curation.environment import SCRATCH, SEGMENT_COPIES
+from curation.environment import SEGMENT_COPIES
+from curation.fetch.outages import work_for_a_job
 
 _LAST_LINES, _LAST_BYTES = 5, 1000
 _ENVIRONMENT = {
@@ -52,8 +53,8 @@ class _Process:
         self.search_path = list(map(str, sys.path))
         start = f"import sys; sys.path[:] = {self.search_path!r}; from workers.child import main; main()"
         self.stderr = tempfile.TemporaryFile()  # noqa: SIM115  # `Child.end` closes it
-        self._scratch = os.path.join(tempfile.gettempdir(), f"clipmill-{uuid4().hex}")
-        environment = _ENVIRONMENT | dict(os.environ) | {SCRATCH: self._scratch}
+        environment = _ENVIRONMENT | dict(os.environ)
+        scratch.clear_abandoned()
         with theirs:
             self.popen = subprocess.Popen(
                 [sys.executable, "-c", start, str(theirs.fileno()), *modules],
@@ -69,7 +70,7 @@ class _Process:
         self.popen.kill()
         self.connection.close()
         code = self.popen.wait()
-        shutil.rmtree(self._scratch, ignore_errors=True)
+        scratch.clear_abandoned()
         return code
 
 
@@ -148,6 +149,7 @@ def main() -> None:
     global _parent
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the driver's to answer
     collect_rarely()
+    work_for_a_job()
     from curation.dataset.arrow_alone import leave_pandas_out  # the parent does not wait for Arrow to start a child
 
     leave_pandas_out()
@@ -177,8 +179,9 @@ def _listen(parent: Connection[Any, Any], told: queue.SimpleQueue[Any]) -> None:
         while True:
             told.put(parent.recv())
     finally:
-        for name in os.environ.keys() & {SCRATCH, SEGMENT_COPIES}:  # a killed parent cannot delete them
-            shutil.rmtree(os.environ[name], ignore_errors=True)
+        scratch.clear_own()
+        if copies := os.environ.get(SEGMENT_COPIES):  # a killed parent cannot delete them
+            shutil.rmtree(copies, ignore_errors=True)
         os._exit(0)
 
 

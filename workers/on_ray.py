@@ -14,6 +14,7 @@ import pyarrow as pa
 import ray
 
 from curation import gpu, watchdog
+from curation.fetch.outages import work_for_a_job
 from curation.scoring.prefetch import Prefetch
 from curation.storage import attempts
 from workers.child import why_not_started
@@ -63,6 +64,7 @@ class Worker:
             weights: those of its models, which it downloads if its node lacks them.
             attempt: what it writes counts only until the driver revokes this.
         """
+        work_for_a_job()
         if attempt is not None:
             attempts.begin(attempt)
         if devices is not None:

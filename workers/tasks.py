@@ -21,6 +21,7 @@ from itertools import chain, islice
 from statistics import median
 from typing import Any, NamedTuple
 
+from curation.fetch.outages import waiting_for_stores
 from curation.machine import cpu_count
 from curation.storage.attempts import TASKS, Attempt, Run, with_claims, writing_as
 from curation.storage.fence import Revoked
@@ -422,7 +423,7 @@ def _call[T](
     try:
         if problem := unseen(markers):
             raise NotShared(problem)
-        with writing_as(attempt):
+        with waiting_for_stores(is_worker=True), writing_as(attempt):
             result = function(*call)
         if problem := unseen(markers):
             raise NotShared(problem)

@@ -3,12 +3,18 @@
 import os
 from collections import deque
 from contextlib import suppress
+from functools import partial
 from typing import Any, cast
 
+from botocore import exceptions
+from fsspec.asyn import sync_wrapper
 from s3fs import S3FileSystem
+
+from curation.fetch.outages import outlasting
 
 _SMALL_BYTES = 64 << 20  # s3fs copies a much larger object in parts
 _REMEMBERED = 256
+_BUSY = (429, 500, 502, 503, 504)
 _WHOLE = {"max_concurrency": 1}  # else s3fs asks for the size, to fetch an object in parts
 
 
@@ -19,6 +25,7 @@ class S3Files(S3FileSystem):  # type: ignore[misc]
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
+        self._has_answered = False
         self._small: deque[str] = deque(maxlen=_REMEMBERED)  # the objects that it has just written
 
     @classmethod
@@ -32,6 +39,19 @@ class S3Files(S3FileSystem):  # type: ignore[misc]
     def clear_instance_cache(cls) -> None:
         """Make the next one read the credentials and the endpoint again."""
         S3FileSystem.clear_instance_cache()
+
+    async def _call_s3(self, *arguments: Any, **options: Any) -> Any:
+        reply = await outlasting(partial(super()._call_s3, *arguments, **options), _is_outage, self._has_answered)
+        self._has_answered = True
+        return reply
+
+    call_s3 = sync_wrapper(_call_s3)
+
+    async def _lsdir(self, *arguments: Any, **options: Any) -> Any:
+        """s3fs lists through a paginator, and not through `_call_s3`."""
+        entries = await outlasting(partial(super()._lsdir, *arguments, **options), _is_outage, self._has_answered)
+        self._has_answered = True
+        return entries
 
     async def _ls(self, path: str, detail: bool = False, **options: Any) -> Any:
         if options or not detail or not path.endswith("/"):
@@ -63,3 +83,13 @@ class S3Files(S3FileSystem):  # type: ignore[misc]
                 self._small.append(path2)
                 return
         await super()._cp_file(path1, path2, **options)
+
+
+def _is_outage(error: Exception) -> bool:
+    """s3fs passes on botocore's errors, or raises an OSError from them."""
+    for each in (error, error.__cause__):
+        if isinstance(each, exceptions.ClientError):
+            return each.response.get("ResponseMetadata", {}).get("HTTPStatusCode") in _BUSY
+        if isinstance(each, exceptions.ConnectionError | exceptions.HTTPClientError | ConnectionError | TimeoutError):
+            return True
+    return False

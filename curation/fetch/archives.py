@@ -25,6 +25,7 @@ from curation.fetch.input_policy import check_allowed
 from curation.fetch.location import file_system, is_web
 from curation.fetch.member import Member
 from curation.fetch.parquet_footer import ColumnChunk, column_chunks
+from curation.scratch import scratch_file
 
 MEMBER_BYTES = 64 << 30
 MEMBERS = 1_000_000
@@ -289,7 +290,7 @@ def _seekable(uri: str) -> Iterator[IO[bytes]]:
             return
     from curation.fetch.download import download
 
-    with tempfile.NamedTemporaryFile(prefix="clipmill-") as copy:
+    with scratch_file() as copy:
         download(fs, path, copy.name)
         yield copy
 

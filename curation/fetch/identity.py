@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import sys
 import zlib
 from collections.abc import Mapping
 from typing import Any, BinaryIO
@@ -62,14 +63,14 @@ def combined(*values: int | str | None) -> int:
     return int.from_bytes(hashlib.blake2b(repr(values).encode(), digest_size=7).digest())
 
 
-def checksum(path: str) -> int | None:
-    """CRC-32 of a whole file, of which `source_id` reads only samples. None if it cannot be read."""
+def checksum(path: str, size: int = sys.maxsize) -> int | None:
+    """CRC-32 of a whole file, of which `source_id` reads only samples, or of its start. None if it cannot be read."""
     if not os.path.isfile(path):  # to open a pipe would wait for whoever writes to it
         return None
     crc = 0
     try:
         with open(path, "rb") as file:
-            while chunk := file.read(_CHUNK_BYTES):
+            while chunk := file.read(min(_CHUNK_BYTES, size - file.tell())):
                 crc = zlib.crc32(chunk, crc)
     except OSError:
         return None

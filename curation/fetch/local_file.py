@@ -10,7 +10,6 @@ from typing import Any
 
 from fsspec.implementations.local import LocalFileSystem
 
-from curation.environment import scratch_folder
 from curation.errors import CannotDecode
 from curation.fetch import segmented
 from curation.fetch import web_page as _web_page
@@ -23,6 +22,7 @@ from curation.fetch.location import file_system, is_unicode, is_web, without_que
 from curation.fetch.member import member_of
 from curation.fetch.opt_out import SKIP, OptOuts
 from curation.fetch.pace import Pace
+from curation.scratch import ScratchFolder
 
 _REWRITTEN = {SOURCE_TYPE: UNKNOWN}  # a file that was put together here may have lost a manifest
 
@@ -52,10 +52,12 @@ def fetched(
     member = member_of(uri)
     if member is None:
         fs, path = file_system(uri)
+        if isinstance(fs, LocalFileSystem) and os.path.isdir(path):
+            _check_readable(uri, path)
         if isinstance(fs, LocalFileSystem) and is_unicode(path):
             yield Fetched(path, in_place=True)
             return
-    with scratch_folder() as folder:
+    with ScratchFolder() as folder:
         if member is None:
             yield _copied(uri, folder, pace or Pace(), OptOuts(uri, skips=SKIP in place), downloaded)
         elif member.kind == "frames":
@@ -68,6 +70,15 @@ def fetched(
             suffix = re.search(r"\.[A-Za-z0-9]{1,5}\Z", member.name)
             archives.copy(member, place, path := f"{folder}/member{suffix[0] if suffix else ''}")
             yield Fetched(path)
+
+
+def _check_readable(uri: str, folder: str) -> None:
+    """A search gives a folder as a source if it could not look into it."""
+    try:
+        os.scandir(folder).close()
+    except OSError as error:
+        why = f"this folder cannot be read ({error.strerror.lower() if error.strerror else error})"
+        raise CannotDecode("unreadable", f"{uri}: {why}, so its videos are left out") from None
 
 
 def _copied(uri: str, folder: str, pace: Pace, opt_outs: OptOuts, downloaded: str | None) -> Fetched:

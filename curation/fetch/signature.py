@@ -3,9 +3,11 @@
 What is in the film, and whether it can be read, is for `curation.video.probe` to say.
 """
 
+import re
+
 _SUFFIXES = (
     "3g2 3gp asf avi divx dv f4v flv m1v m2p m2t m2ts m2v m4v mk3d mkv mov mp4 mpeg mpg mts mxf ogm ogv qt rm rmvb tod "
-    "tp trp ts vob vro webm wmv wtv"
+    "tp trp ts vob vro webm wmv wtv 264 265 h264 h265 hevc"
 )
 VIDEO_SUFFIXES = frozenset(_SUFFIXES.split())
 """Of films by their name alone, so that one that is broken is a row that says so. Other files are looked into, except
@@ -28,6 +30,8 @@ _STARTS = (
 )
 _ASF, _ASF_VIDEO = b"0&\xb2u\x8ef\xcf\x11", b"\xc0\xef\x19\xbcM[\xcf\x11\xa8\xfd\x00\x80_\\D+"
 _OGG_VIDEO = (b"\x80theora", b"BBCD\x00", b"\x01video\x00")
+_RAW_STREAM = re.compile(rb"\0{2,3}\x01(?:[\x27\x47\x67]|\x09[\x10\x30\xf0]|[\x40\x46]\x01)")
+"""A start code, and the first parameter set or an access unit delimiter of H.264 or HEVC."""
 _PACKETS = ((0, 188), (4, 192), (0, 204))  # offset and size of MPEG transport packets: broadcast, camcorders, with FEC
 
 
@@ -41,10 +45,17 @@ def is_film(head: bytes) -> bool:
         return _ASF_VIDEO in head
     if head.startswith(b"OggS"):
         return any(mark in head for mark in _OGG_VIDEO)
+    if is_raw_stream(head):
+        return True
     return head.startswith(_STARTS) or any(
         len(head) > start + 4 * size and all(head[start + k * size] == 0x47 for k in range(5))
         for start, size in _PACKETS
     )
+
+
+def is_raw_stream(head: bytes) -> bool:
+    """Whether a file that begins so is H.264 or HEVC without a container, as small cameras write it."""
+    return bool(_RAW_STREAM.match(head))
 
 
 def is_animated_webp(head: bytes) -> bool:

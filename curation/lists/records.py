@@ -154,14 +154,15 @@ def split_line(line: str) -> Line:
     if found := _QUOTED.fullmatch(line):
         *paths, label = found.groups("")
         path = next(filter(None, paths)).replace("'\\''", "'")  # as a shell quotes an apostrophe
-        return Line(path, _unquoted(label))
+        return Line(path, unquoted(label))
     if _ONLY_PATH.fullmatch(line) or _URL_WITH_QUERY.fullmatch(line):
         return Line(line)
     found = _LABELLED.fullmatch(line)
-    return Line(found[1], _unquoted(found[2])) if found else Line(line)
+    return Line(found[1], unquoted(found[2])) if found else Line(line)
 
 
-def _unquoted(label: str) -> str:
+def unquoted(label: str) -> str:
+    """Return a cell without the quotes that a spreadsheet has put around it."""
     if len(label) > 1 and label[0] == label[-1] == '"':
         return label[1:-1].replace('""', '"')
     return label

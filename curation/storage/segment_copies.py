@@ -6,13 +6,13 @@ Only a job whose workers all run on its own machine keeps them: another node cou
 import hashlib
 import os
 import re
-import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from curation.environment import SEGMENT_COPIES
+from curation.scratch import ScratchFolder
 from curation.storage.store_cache import SMALL_BYTES
 
 _SEGMENT = re.compile(r"/part-[0-9a-f]{32}-\d+\.(tar|parquet)\Z")
@@ -22,7 +22,7 @@ _bytes_left = 512 << 20  # for each worker, which is about what a download takes
 @contextmanager
 def keeping_copies() -> Iterator[None]:
     """Keep copies while the block runs."""
-    with tempfile.TemporaryDirectory(prefix="clipmill-", ignore_cleanup_errors=True) as folder:
+    with ScratchFolder() as folder:
         is_first = os.environ.setdefault(SEGMENT_COPIES, folder) == folder  # jobs in other threads share it
         try:
             yield

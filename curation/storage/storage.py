@@ -13,7 +13,6 @@ import errno
 import math
 import os
 import shutil
-import tempfile
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -31,6 +30,7 @@ from fsspec.implementations.local import LocalFileSystem
 from curation.errors import writing_scratch
 from curation.fetch.failures import describe_failure
 from curation.fetch.location import file_system, local_uri
+from curation.scratch import scratch_file
 from curation.storage import store_cache
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.fence import Fence, check_all, deleting, fence_for, nearest_fence, spares_of
@@ -320,7 +320,7 @@ class Storage:
             with self.writing(name) as temporary, open(temporary, "wb") as file:
                 yield file
             return
-        with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
+        with scratch_file() as file:
             # Closing a file writes too, so this one is closed inside the block.
             with writing_scratch(file.name), open(file.name, "w+b") as opened:
                 yield opened
@@ -432,7 +432,7 @@ class Storage:
             with self._putting(new) as path:
                 self.fs.cp_file(old, path)
             return
-        with tempfile.NamedTemporaryFile(prefix="clipmill-") as file:
+        with scratch_file() as file:
             with writing_scratch(file.name):
                 self.fs.get_file(old, file.name)
             self._upload(file.name, new)

@@ -10,10 +10,11 @@ import av
 from av.video.stream import VideoStream
 from PIL import ImageSequence
 
-from curation.errors import CannotDecode
+from curation.errors import CannotDecode, writing_scratch
 from curation.fetch.signature import is_animated_webp
 from curation.images import ExtremeImage, open_image
 from curation.plural import plural
+from curation.scratch import ScratchFolder
 from curation.video._format import DECODER_LIMIT
 
 _FORMATS = (
@@ -24,6 +25,7 @@ _FORMATS = (
 ).replace(" ", ",")
 """Kinds of files that are opened, by libav's names: those that hold all that they show. A playlist (hls, concat, dash)
 names other files, which no input policy has seen."""
+_RAW_FORMATS = ("h264", "hevc")
 _HEADER_ONLY = {"skip_frame": "all", "analyzeduration": "1"}
 _PLAYLISTS = (b"#EXTM3U", b"ffconcat version", b"<MPD", b"<CompositionPlaylist")  # near a playlist's beginning
 _LFS_POINTER = b"version https://git-lfs"
@@ -54,11 +56,11 @@ def open_video(
             head = opened.read(1024)
         options = {"format_whitelist": _FORMATS} | (_HEADER_ONLY if known else DECODER_LIMIT)
         absolute = os.path.abspath(path)  # else libav takes what is before a colon for a protocol
-        container = av.open(
-            as_video(absolute) if is_animated_webp(head) else absolute,
-            "r",
-            options=options | (_deep_probing(head, probe_bytes) if probe_bytes else {}),
-        )
+        options |= _deep_probing(head, probe_bytes) if probe_bytes else {}
+        container = av.open(as_video(absolute) if is_animated_webp(head) else absolute, "r", options=options)
+        if container.format.name in _RAW_FORMATS:
+            container.close()
+            container = av.open(_in_container(absolute), "r", options=options)
     except FileNotFoundError as error:
         raise CannotDecode("missing", f"{path}: no such file") from error
     except PermissionError as error:
@@ -133,3 +135,31 @@ def _converted(path: str, *version: int) -> bytes:
             out.mux(packet)
             at_ms += shown_ms
     return video.getvalue()
+
+
+# ----------------------------------------------------------------------------------------------------------------------
+# A raw stream, which has no times and no index, as an MP4 file at the frame rate in its header.
+
+
+def _in_container(path: str) -> str:
+    """Return the path of a temporary file. Its times are in decoding order, which `probe` corrects as for AVI."""
+    there = os.stat(path)
+    return f"{_remuxed(path, there.st_size, there.st_mtime_ns).name}/video.mp4"
+
+
+@lru_cache(maxsize=1)
+def _remuxed(path: str, *version: int) -> ScratchFolder:
+    with av.open(path, options={"format_whitelist": ",".join(_RAW_FORMATS)} | DECODER_LIMIT) as raw:
+        source = raw.streams.video[0]
+        if not source.codec_context.framerate:
+            cure = "give it one: mkvmerge --default-duration 0:30fps -o NEW.mkv FILE"
+            raise CannotDecode("no_timestamps", f"{path}: a raw {raw.format.name} stream without a frame rate; {cure}")
+        folder, time = ScratchFolder(), 0
+        with writing_scratch(folder.name), av.open(f"{folder.name}/video.mp4", "w") as out:
+            stream = out.add_stream_from_template(source)
+            for packet in raw.demux(source):
+                if packet.size:
+                    packet.stream, packet.pts, packet.dts = stream, time, time
+                    time += packet.duration or 1
+                    out.mux(packet)
+    return folder

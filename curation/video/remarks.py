@@ -13,7 +13,7 @@ from curation.video.opening import film_streams
 from curation.video.probe import open_again, packets_of
 
 _SUFFIXES = {
-    "mp4": "f4v ismv m4v qt",
+    "mp4": "f4v ismv m4v qt 264 265 h264 h265 hevc",  # see opening.py for the raw streams
     "flv": "f4v",
     "avi": "divx xvid",
     "asf": "wmv",

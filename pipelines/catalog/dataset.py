@@ -11,7 +11,6 @@ While a job runs, `sources/` grows by small files (`part-live-*.parquet`), `clip
 
 import json
 import re
-import tempfile
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -27,6 +26,7 @@ from curation.dataset.large_columns import reordered
 from curation.dataset.media import Media
 from curation.dataset.migrations import with_free_names
 from curation.dataset.schema import CLIPS, SOURCES, merged_schema
+from curation.scratch import ScratchFolder
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
 from curation.stored_records import parse_record
@@ -143,7 +143,7 @@ class Dataset:
         if self.storage.is_local:
             yield self.storage.path(f"clips/{name}")
             return
-        with tempfile.TemporaryDirectory(prefix="clipmill-") as folder:
+        with ScratchFolder() as folder:
             self.storage.download(f"clips/{name}", f"{folder}/{name}")
             yield f"{folder}/{name}"
 

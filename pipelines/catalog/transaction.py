@@ -15,6 +15,7 @@ import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 
+from curation.scratch import clear_abandoned
 from curation.storage.attempts import lost_files, revoke_runs
 from curation.storage.store_cache import afresh, as_listed
 from pipelines import hooks
@@ -131,6 +132,7 @@ def undo_late_deletions(dataset: Dataset) -> None:
 @as_listed()
 def _recover(dataset: Dataset, resumes: Collection[str], show: Show) -> None:
     revoke_runs(dataset.storage)  # a killed command can have left workers behind
+    clear_abandoned()  # and footage in the temporary folder
     _migrate(dataset)
     finish_compaction(dataset)  # also without a plan, to delete the files that were staged for one
     if dataset.storage.exists(REMOVAL):

@@ -53,7 +53,7 @@ class Listing:
         """
         others, trash, used = Others(), Trash(), set[str]()
         top, tree = self.asked.archive, InArchive(self.asked.archive, self.sidecars)
-        metadata = Metadata(reading, tree)
+        metadata, spellings = Metadata(reading, tree), _sidecars.other_spellings(self.files)
         for name, stored in self.files.items():
             if not (
                 self.matches(name) and (_has_videos_name(name) or name in self.animated or name == self.asked.name)
@@ -63,10 +63,10 @@ class Listing:
             if not listed and is_trash(name) and not is_trash(f"{self.asked.name}/") and name != self.asked.name:
                 trash.add(name)
                 continue
-            files = self._sidecars_of(name)
+            files = self._sidecars_of(name, spellings)
             used.update(files)
             apart = metadata.files_apart(tree.path(name), top)
-            sidecar = _sidecars.values_of(apart | files, reading, top)
+            sidecar = _sidecars.values_of(apart | {tree.path(each): files[each] for each in files}, reading, tree)
             place = None if stored.offset is None else {"offset": stored.offset, "size": stored.size}
             source = Found(self.asked._replace(name=name).uri, stored.size, version=self.version).having(place=place)
             if listed:
@@ -82,13 +82,16 @@ class Listing:
         if self.error:
             yield Found(self.asked._replace(name="*").uri)
 
-    def _sidecars_of(self, video: str) -> dict[str, bytes | str]:
+    def _sidecars_of(self, video: str, spellings: dict[str, str]) -> dict[str, bytes | str]:
         folder, name = posixpath.split(video)
         keys = [video]
         if self.asked.kind == "tar":  # a WebDataset sample's key ends at the first dot
             keys.append(posixpath.join(folder, name.partition(".")[0]))
-        found = ({n: self.sidecars[n] for n in _sidecars.names_beside(key) if n in self.sidecars} for key in keys)
-        return next(filter(None, found), {})
+        for key in keys:
+            names = (spellings.get(each, each) for each in _sidecars.names_beside(key))
+            if found := {each: self.sidecars[each] for each in names if each in self.sidecars}:
+                return found
+        return {}
 
 
 def listings(archives: Iterable[Member], reading: Reading) -> Iterator[Listing]:
@@ -127,7 +130,7 @@ def _listing(asked: Member, reading: Reading) -> Listing:
 
 def _may_describe(name: str) -> bool:
     """LeRobot's `data/` holds the robot's states, which say nothing about the videos."""
-    return name.endswith(_sidecars.SUFFIXES) or (may_be_metadata(name) and "/data/chunk-" not in f"/{name}")
+    return name.lower().endswith(_sidecars.SUFFIXES) or (may_be_metadata(name) and "/data/chunk-" not in f"/{name}")
 
 
 def _sidecar(archive: Archive, member: Stored) -> bytes | str:

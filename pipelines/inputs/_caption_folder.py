@@ -11,7 +11,7 @@ from curation.dataset.entries import CAPTION, values_by_span
 from curation.storage.storage import Storage
 from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES
 from pipelines.inputs._metadata import Metadata, possible_sidecars
-from pipelines.inputs._sidecars import names_beside, values_of
+from pipelines.inputs._sidecars import names_beside, other_spellings, values_of
 from pipelines.inputs._upload_tables import RowsByKey, Table, TableEditor, may_be_table
 from pipelines.inputs.found import Found, Reading
 from pipelines.spec.sections import Input
@@ -53,16 +53,18 @@ class Place(NamedTuple):
 def sidecar_readers(names: Collection[str], videos: Iterable[str]) -> dict[str, list[str]]:
     """Return which of the videos read each of these files as a sidecar."""
     starts = {_start(name) for name in names}
+    videos = sorted(video for video in videos if _start(video) in starts)
+    spellings = other_spellings([*names, *videos])
     readers = defaultdict(list)
-    for video in sorted(video for video in videos if _start(video) in starts):
-        for name in possible_sidecars(video):
+    for video in videos:
+        for name in (spellings.get(each, each) for each in possible_sidecars(video)):
             if name in names:
                 readers[name].append(video)
     return dict(readers)
 
 
 def _start(name: str) -> str:
-    return posixpath.basename(name).partition(".")[0]
+    return posixpath.basename(name).partition(".")[0].lower()
 
 
 class CaptionFolder:
@@ -120,10 +122,12 @@ class CaptionFolder:
         """Return the captions that a job gives each video: one, or one for each of its time spans."""
         reading, root = Reading(self.place.options, lambda _: None), self.place.root
         metadata, found = Metadata(reading, self), {}
+        spellings = other_spellings([*self.files, *self.place.videos])
         for video in videos if reading.options.sidecars else ():
             path = f"{root}/{video}"
-            beside = {name: self.content(name) for name in names_beside(video) if name in self.files}
-            sidecar = values_of({**metadata.files_apart(path, root), **beside}, reading)
+            names = (spellings.get(name, name) for name in names_beside(video))
+            beside = {f"{root}/{name}": self.content(name) for name in names if name in self.files}
+            sidecar = values_of({**metadata.files_apart(path, root), **beside}, reading, self)
             source = metadata.described(Found(path), path, root, sidecar)
             spans = values_by_span([source.part or {}]) if source else []
             if captions := [str(values[CAPTION]) for _, values in spans if CAPTION in values]:

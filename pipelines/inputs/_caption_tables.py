@@ -16,20 +16,24 @@ from contextlib import suppress
 
 from curation import bounded_json
 from curation.fetch.location import local_path
+from curation.fetch.signature import VIDEO_SUFFIXES
 from curation.lists.files import ListError, suffix_of
 from curation.lists.layout import Choices, Layout, ListedClip, Video, header_names
-from curation.lists.records import Records, read_records, split_line
+from curation.lists.records import Records, read_records, split_line, unquoted
+from curation.lists.text import encoding_of
 from curation.plural import plural
 from pipelines.inputs._rows import Rows
 from pipelines.inputs._sidecars import decoded
 from pipelines.inputs._tree import Tree
 from pipelines.inputs.found import Reading
 
-TABLE = re.compile(
-    r"(?i)(metadata([_-]\w+)?|dataset(-\d+)?|(videos2)?captions?|prompts?)\.(csv|tsv|jsonl?|parquet|xlsx)"
-)
+_STEM = r"(?i)(metadata([_-]\w+)?|dataset(-\d+)?|(videos2)?captions?|prompts?)"
+TABLE = re.compile(rf"{_STEM}\.(csv|tsv|jsonl?|parquet|xlsx)")
+TEXT_TABLE = re.compile(rf"{_STEM}\.txt")
+"""Such a file is a table only if its content says so."""
 VIDEO_LINES = ("videos.txt", "video.txt")
 CAPTION_LINES = ("prompts.txt", "prompt.txt", "captions.txt", "caption.txt")
+_NAMED_LINE = re.compile(rf'(?i)"?(?P<video>[^\t]+?\.(?:{"|".join(VIDEO_SUFFIXES)}))"? *[\t,;|:] *(?P<caption>.*)')
 
 
 class CaptionTable:
@@ -57,7 +61,7 @@ class CaptionTable:
         rows.end()
         self._by_name: dict[str, list[str]] = defaultdict(list)
         for key in self.by_key:
-            self._by_name[posixpath.basename(key)].append(key)
+            self._by_name[posixpath.basename(key).lower()].append(key)
 
     def __bool__(self) -> bool:
         return bool(self.by_key)
@@ -81,11 +85,11 @@ class CaptionTable:
         return None
 
     def _in_part(self, path: str) -> list[str]:
-        """Rows without the video's folder, or with the folder that the dataset had on another machine."""
-        same_name = self._by_name.get(posixpath.basename(path), ())
-        keys = [
-            key for key in same_name if path.endswith(f"/{key}") or (_is_absolute(key) and key.endswith(f"/{path}"))
-        ]
+        """Rows in another letter case, without the video's folder, or with the one that it had on another machine."""
+        path, keys = path.lower(), []
+        for key in self._by_name.get(posixpath.basename(path), ()):
+            if f"/{path}".endswith(f"/{key.lower()}") or (_is_absolute(key) and key.lower().endswith(f"/{path}")):
+                keys.append(key)
         return [key for key in keys if not self._is_there(key)]
 
     def _is_there(self, key: str) -> bool:
@@ -107,13 +111,18 @@ def _is_absolute(path: str) -> bool:
 
 def records_of(path: str, tree: Tree, reading: Reading) -> Iterator[Records]:
     folder, _, name = path.rpartition("/")
-    if name in VIDEO_LINES:
+    if name.lower() in VIDEO_LINES:
         yield from filter(None, [paired_lines(path, tree.names(folder), tree, reading)])
         return
     try:
         data = tree.read(path)
     except ValueError as error:
         raise ListError(f"{path}: {error}") from None
+    if suffix_of(name) == "txt":
+        if lines := _named_lines(path, data, reading):
+            yield lines
+        if lines or not has_captions(path, tree):
+            return
     if suffix_of(name) == "json" and (mapping := _mapping(data)) is not None:
         is_of_captions = name.lower().startswith(("caption", "prompt"))  # else it may be a trainer's configuration
         texts = {key: _caption_in(value) for key, value in mapping.items() if is_of_captions or isinstance(value, dict)}
@@ -123,6 +132,20 @@ def records_of(path: str, tree: Tree, reading: Reading) -> Iterator[Records]:
     yield from read_records(
         io.BytesIO(data), path, header_names(reading.choices), reading.say, reading.options.encoding
     )
+
+
+def _named_lines(path: str, data: bytes, reading: Reading) -> Records | None:
+    """The rows of a text without a header, in which each line is a video's name and then its caption."""
+    try:
+        text = data.decode(encoding_of(data, reading.options.encoding))
+    except UnicodeError:
+        return None
+    lines = [_NAMED_LINE.fullmatch(line.strip()) for line in re.split(r"[\r\n]+", text) if line.strip()]
+    found = [line for line in lines if line]
+    if not found or len(found) < len(lines):
+        return None
+    decoded(path, data, reading)  # names a guessed code page
+    return _captioned([line["video"] for line in found], [unquoted(line["caption"]) for line in found], reading)
 
 
 def _caption_in(value: object) -> str | None:
@@ -149,13 +172,14 @@ def _captioned(videos: list[str], captions: list[str], reading: Reading) -> Reco
 
 def paired_lines(path: str, beside: Collection[str], tree: Tree, reading: Reading) -> Records | None:
     """The lines of a `videos.txt` with those of the captions beside it. None without these, or if they do not match."""
-    name = next((each for each in CAPTION_LINES if each in beside), None)
+    there = {each.lower(): each for each in beside}
+    name = next((there[each] for each in CAPTION_LINES if each in there), None)
     if name is None or reading.options.caption == "off":
         return None
     other = f"{path.rpartition('/')[0]}/{name}"
     try:
         videos, captions = (
-            re.split(r"\r\n|\r|\n", decoded(tree.read(each), reading).rstrip()) for each in (path, other)
+            re.split(r"\r\n|\r|\n", decoded(each, tree.read(each), reading).rstrip()) for each in (path, other)
         )
     except ValueError as error:
         reading.say(f"{other}: its captions are not used: {error}")

@@ -30,8 +30,8 @@ from pipelines.inputs._caption_tables import has_captions
 from pipelines.inputs._metadata import Metadata, may_be_metadata, with_sidecars
 from pipelines.inputs._not_footage import NotFootage, has_unfinished_name, is_trash
 from pipelines.inputs._rows import embedded
-from pipelines.inputs._sidecars import files_beside, names_beside, names_in, values_of
-from pipelines.inputs._tree import Stored
+from pipelines.inputs._sidecars import Beside, files_beside, values_of
+from pipelines.inputs._tree import Stored, names_in
 from pipelines.inputs.folder import Others, _contents, _has_videos_name
 from pipelines.inputs.found import Found, Reading, found_at, local_file
 
@@ -235,7 +235,9 @@ def _among(
     yield from with_sidecars(list(_owned(videos, reading, search)), reading, metadata, top=search.top)
     used = set[str]()
     if reading.options.sidecars:
-        used.update(name for video in videos for name in names_beside(_name(_as_file(video.uri))))
+        names = [_name(_as_file(video.uri)) for video in videos]
+        beside = Beside.among({*names, *rest})
+        used.update(name for video in names for name in beside.of(video))
     if reading.options.fps:
         numbered = {pattern: [name for _, name in frames] for pattern, frames in sequences(rest).items()}
         yield from _frames(folder, [name for pattern in filter(owns, numbered) for name in numbered[pattern]], reading)
@@ -264,8 +266,10 @@ def _frames(folder: str, names: list[str] | None, reading: Reading) -> Iterator[
     fs, path = file_system(folder)
     entries = {os.path.basename(each["name"]): each for each in fs.ls(path, detail=True)}
     numbered = sequences(entries if names is None else names)
-    sidecars = files_beside(folder, reading, names_in) if numbered and reading.options.sidecars else {}
-    sidecar = values_of(sidecars, reading) if sidecars else {}
+    sidecar = {}
+    if numbered and reading.options.sidecars:
+        beside = Beside() if local_path(folder) else Beside.among(names_in(folder.rpartition("/")[0]))
+        sidecar = values_of(files_beside(folder, reading, beside), reading, Stored(reading))
     for pattern, frames in numbered.items():
         files = [found_at(fs, entries[name]) for _, name in frames]
         sizes = [each.size for each in files if each.size is not None]

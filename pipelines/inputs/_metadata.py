@@ -1,7 +1,7 @@
 """What the folders above a video say about it: a trainer's captions, and the episodes of a LeRobot dataset."""
 
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
 from itertools import islice, product
@@ -11,18 +11,10 @@ from curation.dataset.entries import CAPTION
 from curation.fetch.location import is_web, local_path, without_query
 from curation.fetch.member import member_of
 from curation.lists.layout import ListedClip
-from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES, CaptionTable
+from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, TEXT_TABLE, VIDEO_LINES, CaptionTable
 from pipelines.inputs._lerobot import LeRobot
-from pipelines.inputs._sidecars import (
-    SUFFIXES,
-    Files,
-    files_beside,
-    names_beside,
-    names_in,
-    suffixes_in,
-    values_of,
-)
-from pipelines.inputs._tree import Tree
+from pipelines.inputs._sidecars import Beside, Files, files_beside, names_beside, values_of
+from pipelines.inputs._tree import Tree, in_any_case, names_in
 from pipelines.inputs.found import Found, Reading
 
 _CAPTION_FOLDERS = ("metas", "captions", "prompts")  # with a file for each video; `metas` is Cosmos'
@@ -33,7 +25,7 @@ _THREADS = 16
 
 def may_be_metadata(path: str) -> bool:
     """Whether a file has a name or a place that `Metadata` looks at."""
-    folder, _, name = f"/{path}".rpartition("/")
+    folder, _, name = f"/{path.lower()}".rpartition("/")
     in_caption_folder = any(f"/{each}/" in f"{folder}/" for each in _CAPTION_FOLDERS) and name.endswith(
         (".txt", ".json")
     )
@@ -51,7 +43,7 @@ def possible_sidecars(video: str) -> list[str]:
 
 
 def _is_list(name: str) -> bool:
-    return bool(TABLE.fullmatch(name)) or name in VIDEO_LINES or name in CAPTION_LINES
+    return bool(TABLE.fullmatch(name) or TEXT_TABLE.fullmatch(name)) or name.lower() in VIDEO_LINES
 
 
 class Metadata:
@@ -61,26 +53,21 @@ class Metadata:
     """
 
     def __init__(self, reading: Reading, tree: Tree) -> None:
-        self._reading, self._tree = reading, tree
+        self._reading, self.tree = reading, tree
         self._used: set[str] = set()
         self._told: set[tuple[str, str]] = set()
         self._marks = lru_cache(_KNOWN_FOLDERS)(self._find_marks)
-        self._names = lru_cache(_OPEN_TABLES)(lambda folder: frozenset(tree.names(folder)))
+        self._names = lru_cache(_OPEN_TABLES)(lambda folder: in_any_case(tree.names(folder)))
         self._table = lru_cache(_OPEN_TABLES)(self._read_table)
         self._lerobot = lru_cache(_OPEN_TABLES)(self._read_lerobot)
-        self._suffixes = lru_cache(_KNOWN_FOLDERS)(suffixes_in)
-
-    def suffixes_beside(self, uri: str) -> Collection[str]:
-        """Return the suffixes that the sidecars beside a video can have."""
-        path = local_path(uri)
-        return SUFFIXES if path is None else self._suffixes(path.rpartition("/")[0])
+        self.on_disk = lru_cache(_KNOWN_FOLDERS)(Beside.on_disk)
 
     def files_apart(self, video: str, top: str | None) -> dict[str, bytes | str]:
         """The sidecars of a video that lie in a folder of their own: `metas/a.txt` for `videos/a.mp4`."""
         found: dict[str, bytes | str] = {}
         for path in self._paths_apart(video, top):
             try:
-                found[path] = self._tree.read(path)
+                found[path] = self.tree.read(path)
             except ValueError as error:
                 found[path] = str(error)
         return found
@@ -88,11 +75,15 @@ class Metadata:
     def _paths_apart(self, video: str, top: str | None) -> list[str]:
         for folder in _folders_above(video, top):
             below = video.removeprefix(f"{folder}/")
-            for name in (each for each in _CAPTION_FOLDERS if each in self._marks(folder)):
+            marks = {name.lower(): name for name in self._marks(folder)}
+            for name in (marks[each] for each in _CAPTION_FOLDERS if each in marks):
                 for form in dict.fromkeys((below, below.partition("/")[2] or below)):
-                    place = f"{folder}/{name}/{form}"
-                    there = self._names(place.rpartition("/")[0]) if place != video else ()
-                    if paths := [path for path in names_beside(place) if path.rpartition("/")[2] in there]:
+                    if (place := f"{folder}/{name}/{form}") == video:
+                        continue
+                    above, _, leaf = place.rpartition("/")
+                    there = self._names(above)
+                    names = (there.get(each) or there.get(each.lower()) for each in names_beside(leaf))
+                    if paths := [f"{above}/{each}" for each in names if each]:
                         self._used.update(paths)
                         return paths
         return []
@@ -153,27 +144,28 @@ class Metadata:
             self._tell(tables[0].path, "no row", f"has no row for some videos, such as {video}")
         if table is not None:
             folder, _, name = table.path.rpartition("/")
-            paired = [f"{folder}/{each}" for each in CAPTION_LINES if name in VIDEO_LINES]
-            self._used.update([table.path], paired)
+            paired = (f"{folder}/{each}" for each in self._marks(folder) if each.lower() in CAPTION_LINES)
+            self._used.update([table.path], paired if name.lower() in VIDEO_LINES else ())
         return table
 
     def _find_marks(self, folder: str) -> list[str]:
         """The names in a folder that matter here; `metadata.*` comes first."""
-        found = (name for name in self._tree.names(folder) if _is_list(name) or name in ("meta", *_CAPTION_FOLDERS))
-        return sorted(found, key=lambda name: (not name.startswith("metadata."), name))
+        folders = ("meta", *_CAPTION_FOLDERS)
+        found = (name for name in self.tree.names(folder) if _is_list(name) or name.lower() in folders)
+        return sorted(found, key=lambda name: (not name.lower().startswith("metadata."), name))
 
     def _read_table(self, path: str) -> CaptionTable | None:
-        if path.rpartition("/")[2] in CAPTION_LINES or path in self._reading.inputs or path in self._reading.lists:
+        if path in self._reading.inputs or path in self._reading.lists:
             return None
         try:
-            return CaptionTable(path, self._tree, self._reading)
+            return CaptionTable(path, self.tree, self._reading)
         except ValueError as error:
             self._reading.say(f"a list of captions is ignored: {error}")
             return None
 
     def _read_lerobot(self, folder: str) -> LeRobot | None:
         try:
-            dataset = LeRobot.at(self._tree, folder)
+            dataset = LeRobot.at(self.tree, folder)
         except ValueError as error:
             self._reading.say(f"{error}; the videos of this LeRobot dataset are read without episodes and tasks")
             return None
@@ -203,7 +195,13 @@ def with_sidecars(
     if not reading.options.sidecars:
         yield from sources
         return
-    listing = lru_cache(_OPEN_TABLES)(names_in)
+    listed = lru_cache(_OPEN_TABLES)(lambda folder: Beside.among(names_in(folder)))
+
+    def beside(uri: str) -> Files:
+        if (path := local_path(uri)) is not None:
+            return files_beside(uri, reading, metadata.on_disk(path.rpartition("/")[0]))
+        is_listed = remote and without_query(uri) == uri
+        return files_beside(uri, reading, listed(uri.rpartition("/")[0])) if is_listed else {}
 
     def path_of(source: Found) -> str | None:
         """None where the files around a source are not looked at."""
@@ -216,21 +214,19 @@ def with_sidecars(
         """Those in a folder of captions, and then those beside the source."""
         member = member_of(source.uri)
         if member and member.kind == "segments":  # beside the playlist, or else beside its folder
-            beside = files_beside(f"{member.archive}/{member.name}", reading, None)
-            return beside or files_beside(member.archive, reading, None)
+            is_local = local_path(member.archive) is not None
+            return (beside(f"{member.archive}/{member.name}") or beside(member.archive)) if is_local else {}
         if member and member.kind != "frames":
             return {}
-        uri = member.archive if member else source.uri
-        beside = files_beside(uri, reading, listing if remote else None, metadata.suffixes_beside(uri))
-        path = path_of(source)
-        return {**metadata.files_apart(path, top), **beside} if path else beside
+        found, path = beside(member.archive if member else source.uri), path_of(source)
+        return {**metadata.files_apart(path, top), **found} if path else found
 
     left = iter(sources)
     with ThreadPoolExecutor(_THREADS) as pool:
         while some := list(islice(left, 4 * _THREADS)):
             each = map if not remote or local_path(some[0].uri) else pool.map
             for source, found in zip(some, each(files, some), strict=True):
-                sidecar = values_of(found, reading) if found else {}
+                sidecar = values_of(found, reading, metadata.tree) if found else {}
                 if (path := path_of(source)) is None:
                     yield source.having(sidecar=sidecar)
                 elif described := metadata.described(source, path, top, sidecar):

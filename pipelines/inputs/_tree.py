@@ -7,7 +7,6 @@ from typing import Protocol
 
 from curation.fetch.input_policy import Forbidden
 from curation.fetch.location import file_system, local_path
-from pipelines.inputs._sidecars import names_in
 from pipelines.inputs.found import Reading
 
 FILE_BYTES = 256 << 20  # what is read here is held in memory; a list that is an input is streamed
@@ -19,6 +18,19 @@ class Tree(Protocol):
 
     def read(self, path: str) -> bytes:
         """Raises ValueError with the reason."""
+
+
+def names_in(folder: str) -> Collection[str]:
+    try:
+        fs, path = file_system(f"{folder}/")
+        return {name.rpartition("/")[2] for name in fs.ls(path, detail=False)}
+    except Exception:  # not every server lists its folders
+        return ()
+
+
+def in_any_case(names: Collection[str]) -> dict[str, str]:
+    """Return each name by itself, and by its lower case unless that is another one."""
+    return {name.lower(): name for name in sorted(names)} | {name: name for name in names}
 
 
 class Stored:

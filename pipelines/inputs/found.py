@@ -79,6 +79,8 @@ class Reading:
         self.owner = Owner(options.partition)
         self.lists: set[str] = set()
         """Those that were read: `a.txt` is not the caption of `a.mp4` if it is the list that names it."""
+        self.code_pages: dict[str, str] = {}
+        """By folder, that of its captions which are not Unicode."""
         self.pace = Pace()
         """Knows which web servers have asked for a pause."""
         self._silent: set[str] = set()

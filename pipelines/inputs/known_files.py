@@ -21,6 +21,7 @@ from curation.fetch.local_file import fetched
 from curation.fetch.location import local_path
 from curation.fetch.member import file_name
 from curation.source import failed_row
+from pipelines import hooks
 from pipelines.catalog.dataset import Dataset
 from pipelines.inputs._given import CHANGED
 from pipelines.inputs.found import Found
@@ -63,6 +64,11 @@ def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Calla
         changed.update(row["source_uri"] for row, content in some if content == "other")
         repaired.update(row["source_uri"] for row, content in some if content == "repaired")
         show(done := done + len(some), len(touched))
+    truncated = _having(sources.filter(pc.field("reason") == "truncated"), "source_uri", list(changed)).to_pylist()
+    completed = [row for row in truncated if _is_start_of_file(work.address(row["source_uri"]), row)]
+    edited = hooks.call("videos_with_choices", dataset) if completed else set()  # these name the shorter content
+    repaired.update(row["source_uri"] for row in completed if video_id(row) not in edited)
+    changed -= repaired
     displaced = {}
     for row in _having(sources.filter(pc.field("clips") > 0), "source_uri", list(changed)).to_pylist():
         name = f"{row['source_uri']}#{row['source_id'][:8]}"
@@ -73,6 +79,13 @@ def changed_files(work: Survey, dataset: Dataset, fps: float | None, show: Calla
     rows = [row for row in rows if row["source_uri"] not in changed]
     rows += [changed_row(uri) for uri in sorted(changed)]
     return Changes(rows, displaced)
+
+
+def _is_start_of_file(uri: str, row: Row) -> bool:
+    """Whether a video was curated while it was being copied."""
+    with suppress(CannotDecode, Forbidden, OSError), closing(Archives()) as archives, fetched(uri, {}, archives) as now:
+        return row["checksum"] is not None and checksum(now.path, row["size_bytes"]) == row["checksum"]
+    return False
 
 
 def changed_row(uri: str) -> Row:

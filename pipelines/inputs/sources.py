@@ -54,7 +54,7 @@ from pipelines.inputs._files import Located, globbed, in_folder, lists_in, membe
 from pipelines.inputs._metadata import Metadata, with_sidecars
 from pipelines.inputs._rows import Rows, embedded
 from pipelines.inputs._segmented import of_playlist
-from pipelines.inputs._tree import Stored
+from pipelines.inputs._tree import Stored, in_any_case
 from pipelines.inputs.folder import _has_videos_name, has_films_name
 from pipelines.inputs.found import Found, Reading, found_at, tables
 from pipelines.inputs.partition import Owner
@@ -342,13 +342,18 @@ def _need_no_lookup(uris: pa.ChunkedArray, reading: Reading) -> bool:
 def _with_sizes(sources: list[Found], reading: Reading, pool: ThreadPoolExecutor) -> Iterator[Found]:
     files = dict.fromkeys(each.uri for each in sources if not member_of(each.uri))
     seen = dict(zip(files, pool.map(lambda uri: _stat(uri, reading), files), strict=True))
+    names = cache(lambda folder: in_any_case(Stored(reading).names(folder)))
+    for uri in (uri for uri in files if seen[uri].size is None and uri.startswith("/")):
+        folder, _, name = uri.rpartition("/")  # a list from Windows or a Mac may have it in another letter case
+        if other := names(folder).get(name) or names(folder).get(name.lower()):
+            seen[uri] = _stat(local_uri(f"{folder}/{other}"), reading)
     return (seen[each.uri]._replace(part=each.part) if each.uri in seen else each for each in sources)
 
 
 def _paired(uri: str, reading: Reading) -> Records | None:
     """The rows of a `videos.txt` with the captions beside it. None for any other list."""
     folder, _, base = (path := local_path(uri) or uri).rpartition("/")
-    if base not in VIDEO_LINES or not reading.options.sidecars:
+    if base.lower() not in VIDEO_LINES or not reading.options.sidecars:
         return None
     tree = Stored(reading)
     return paired_lines(path, tree.names(folder), tree, reading)

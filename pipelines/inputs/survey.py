@@ -7,6 +7,7 @@ are bytes there, since names of files need not be Unicode.
 from __future__ import annotations
 
 import json
+import os
 import secrets
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, NamedTuple
@@ -18,6 +19,7 @@ import pyarrow.compute as pc
 
 from curation.dataset.job_inputs import JobInputs
 from curation.dataset.video_identity import NAMESAKE_SUFFIX
+from curation.fetch.location import local_path
 from curation.fetch.pace import Pace
 from curation.fetch.passwords import Passwords
 from curation.fetch.store_urls import ALIAS_PATTERN, BUCKET_PATTERN, spellings, unsigned
@@ -185,6 +187,15 @@ class Survey:
         """Uris of the videos whose path has got other content."""
         sql = f"FROM done ANTI JOIN named USING (uri) WHERE regexp_matches(decode(uri), '{NAMESAKE_SUFFIX}')"
         return [_text(uri) for (uri,) in self._rows(f"SELECT uri {sql}")]
+
+    def opened_folders(self) -> list[str]:
+        """Uris of the folders that an earlier search could not look into, and this one could."""
+        sql = """
+            SELECT uri FROM done ANTI JOIN named USING (uri)
+            WHERE reason IN ('unreadable', 'not_a_file') AND size IS NULL
+        """
+        paths = {_text(uri): local_path(_text(uri)) for (uri,) in self._rows(sql)}
+        return [uri for uri, path in paths.items() if path and os.path.isdir(path) and os.access(path, os.R_OK)]
 
     def copies_of(self, uris: list[str], among: str = "named") -> list[str]:
         """The sources of the inputs, or among those that are `done`, that the dataset knows as copies of these."""

@@ -35,7 +35,7 @@ from pipelines.job.status.live import Progress
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.changes import stored_job
 from pipelines.spec.earlier_job import earlier_dataset
-from pipelines.store.commit import replace_sources
+from pipelines.store.commit import compact_sources, replace_sources
 from pipelines.store.input_changes import delete_sources, rename_sources, update_clips
 
 _QUIET_S = 3.0
@@ -183,6 +183,9 @@ def _follow_files(spec: Spec, named: Named, dataset: Dataset, show: Callable[[in
     if replaced := displaced_in(work, spec.input.replace):
         delete_sources(dataset, [*replaced, *work.copies_of(replaced, among="done")])
         named.remarks.append(f"--replace: deleted the clips of {plural(len(replaced), 'earlier video')}")
+        work = surveyed()
+    if opened := work.opened_folders():
+        compact_sources(dataset, without=pa.array(opened))
         work = surveyed()
     if staying := {each.uri for each in displaced.values()}.difference(moved, replaced):
         named.remarks.append(

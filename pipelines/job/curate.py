@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import islice
 
+from curation.fetch.outages import waiting_for_stores
 from curation.fetch.pace import NOTES, Pace
 from curation.rules.rules import RulesError
 from curation.scoring.plan import expensive_columns, given_by, only
@@ -98,7 +99,7 @@ def run_job(spec: Spec, closing_steps: Steps, address: str | None, show: Show, *
         JobFailed: the dataset could not be written to any more.
         curation.cluster.connection.ClusterError: Ray cannot be started or reached.
     """
-    with traceless(spec), job_locked(spec.output):
+    with waiting_for_stores(), traceless(spec), job_locked(spec.output):
         with as_listed():
             spec = with_stored_concepts(with_preset(spec))
         return _curate(with_scorers(spec), closing_steps, address, show, add)
@@ -153,9 +154,10 @@ def _curate(spec: Spec, closing_steps: Steps, address: str | None, show: Show, a
 
 @contextmanager
 def written(dataset: Dataset) -> Iterator[None]:
-    """A disk that is full, or a store that does not answer, ends the job by its own word: JobFailed."""
+    """A disk that is full, or a store that stays silent, ends the job by its own word: JobFailed."""
     try:
-        yield
+        with waiting_for_stores():
+            yield
     except ConnectionError:  # to Ray, whose end is not the job's
         raise
     except OSError as error:

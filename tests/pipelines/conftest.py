@@ -110,10 +110,13 @@ class Faults:
     def __init__(self, app: Any) -> None:
         self._app, self._random = app, random.Random(0)
         self.share, self.seen = 0.0, Counter[str]()
+        self.down_until = 0.0  # by `time.monotonic`
         self.ignores_conditions = False  # as some stores do that speak S3
 
     def __call__(self, environ: Any, start_response: Any) -> Any:
         kind = self._random.choice(["slow", "SlowDown", "InternalError"]) if self._random.random() < self.share else ""
+        if time.monotonic() < self.down_until:
+            kind = "InternalError"
         if kind:
             self.seen[kind] += 1
         if self.ignores_conditions:

@@ -85,7 +85,7 @@ def test_a_child_that_is_ended_leaves_no_download_behind(loses_its_parent):
             process.wait(60)
         else:
             child.end()
-        assert not download.parents[1].exists()
+        assert not download.parent.exists()
     finally:
         child.end()
 

@@ -73,7 +73,7 @@ def _source_types(scores: Snapshot) -> dict[str, int]:
 
 
 def sources_summary(con: duckdb.DuckDBPyConnection) -> dict[str, Any]:
-    """Sources by status, and the failed ones by reason with up to three examples each."""
+    """Sources by status, and the failed and truncated ones by reason with up to three examples each."""
     status = dict(fetch(con, "SELECT coalesce(status, 'unknown'), count(*) FROM sources GROUP BY 1 ORDER BY 1"))
     errors = [
         {"reason": reason, "sources": count, "examples": [{"uri": uri, "message": message} for uri, message in some]}
@@ -83,7 +83,7 @@ def sources_summary(con: duckdb.DuckDBPyConnection) -> dict[str, Any]:
                 con,
                 "SELECT coalesce(reason, 'unknown'), count(*), "
                 "min_by({'uri': source_uri, 'message': message}, source_uri, 3) "
-                "FROM sources WHERE status = 'failed' GROUP BY 1 ORDER BY 2 DESC, 1",
+                "FROM sources WHERE status = 'failed' OR reason = 'truncated' GROUP BY 1 ORDER BY 2 DESC, 1",
             )
         )
     ]

@@ -17,14 +17,16 @@ import pyarrow.compute as pc
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
 from curation.dataset.video_identity import NAMESAKE_SUFFIX, video_ids
+from curation.fetch.location import is_glob, without_query
 from curation.fetch.member import member_of
 from curation.fetch.store_urls import last_segment, names_signed_url, spellings, unsigned
 from curation.storage.store_cache import as_listed
 from curation.storage.tars import BLOCK
+from curation.url_secrets import without_passwords
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.rows.corrected_rows import CorrectedRows, split_origins
 from pipelines.catalog.rows.journal import Edits
-from pipelines.catalog.tables.files import read_columns
+from pipelines.catalog.tables.files import is_written_by_job, read_columns, source_of
 from pipelines.catalog.tables.spill import enough_room, insert
 from pipelines.changes.removal import shards
 from pipelines.changes.removal._copies import uncleared_exports
@@ -34,8 +36,10 @@ from pipelines.changes.removal._takedown import Trace as Trace
 from pipelines.changes.removal.media import with_strays
 from pipelines.changes.removal.places import find_traces
 from pipelines.choices.footage.former_clips import former_clips
+from pipelines.inputs.folder import has_films_name
 from pipelines.inputs.removed import COLUMNS, Removed, aliases_of, identities, is_removed, read_removed
-from pipelines.inputs.sources import absolute
+from pipelines.inputs.sources import absolute, is_there
+from pipelines.job.status.live import read_live
 from pipelines.store.unscored import current_sources
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -47,6 +51,13 @@ _COLUMNS = (
 )
 _SHARDS_AT_ONCE = 256
 _ASKED = "(FROM asked)"
+# A killed job may have stored a video's clips, and not yet its row.
+_UNCOMMITTED = """
+    CREATE TABLE begun AS SELECT DISTINCT source_uri, source_id FROM stored
+    SEMI JOIN segments USING (source_id) ANTI JOIN committed USING (source_id);
+    INSERT INTO sources BY NAME FROM begun;
+    INSERT INTO committed BY NAME SELECT source_id FROM begun
+"""
 
 
 class Source(NamedTuple):
@@ -66,8 +77,13 @@ class Tables:
         self._con = con = current_sources(dataset, ["duplicate_of"])
         empty = CLIPS.empty_table().select(_COLUMNS)
         insert(con, "stored", empty)
+        segments = set()
         for name in dataset.part_files("clips"):
             insert(con, "stored", pa.concat_tables([empty, *read_columns(storage, name, _COLUMNS)]))
+            if is_written_by_job(name):
+                segments.add(source_of(name))
+        con.register("segments", pa.table({"source_id": pa.array(segments, pa.string())}))
+        con.execute(_UNCOMMITTED)
         con.execute("CREATE VIEW clips AS FROM stored SEMI JOIN committed USING (source_id)")
         self._stems: list[str] = []
 
@@ -231,7 +247,8 @@ def _plan(dataset: Dataset, tables: Tables, asked: Sequence[str]) -> Removal:
     exports, traces = uncleared_exports(takedown), find_traces(takedown)
     deleted = tuple(trace for trace in traces if not trace.remains)
     remaining = tuple(trace for trace in traces if trace.remains)
-    done = not (seconds or deleted or tables.sources("source_uri", uris))
+    is_listed = uris <= {each.source_uri for each in read_removed(dataset.storage)}
+    done = is_listed and not (seconds or deleted or tables.sources("source_uri", uris))
     deletion = Deletion(tuple(sorted(uris)), *totals(theirs), in_shards, exports, {}, similar, done)
     deletion = replace(deletion, deleted=deleted, remaining=remaining)
     deletion = replace(deletion, namesakes=tuple(sorted(tables.namesakes(uris) - uris)))
@@ -248,17 +265,20 @@ def _videos(dataset: Dataset, tables: Tables, asked: Sequence[str], origins: Map
         return [*(Removed(row.source_uri, row.source_id) for row in sorted(set(rows), key=itemgetter(0))), *earlier]
 
     clips = tables.clips("clip_id", {origins.get(name, name) for name in asked})
-    source_of = dict(zip(clips["clip_id"].to_pylist(), clips["source_id"].to_pylist(), strict=True))
+    video_of = dict(zip(clips["clip_id"].to_pylist(), clips["source_id"].to_pylist(), strict=True))
     rows = tables.sources("source_uri", {uri for name in asked for uri in _as_stored(name)})
-    exact = known([*rows, *tables.sources("source_id", {*asked, *source_of.values()})])
-    uris = set[str]()
+    exact = known([*rows, *tables.sources("source_id", {*asked, *video_of.values()})])
+    uris, awaited = set[str](), []
     for name in asked:
-        paths, ids = _as_stored(name), {name, source_of.get(origins.get(name, name), name)}
+        paths, ids = _as_stored(name), {name, video_of.get(origins.get(name, name), name)}
         found = {each.source_uri for each in exact if each.source_uri in paths or each.source_id in ids}
         if not found and "://" in name:
             found = _signed(name, known(tables.containing(last_segment(name))))
         texts = paths | {last_segment(name)} if "://" in name else paths
-        uris |= found or _named(dataset, name, known(row for text in texts for row in tables.containing(text)))
+        found = found or _named(name, known(row for text in texts for row in tables.containing(text)))
+        if not found:
+            awaited.append(_awaited(dataset, name))
+        uris |= found
     uris |= {row.duplicate_of for row in tables.sources("source_uri", uris) if row.duplicate_of}
     named = [each for each in known(tables.sources("source_uri", uris)) if each.source_uri in uris]
     aliases = _sources_of(dataset, named)
@@ -270,7 +290,18 @@ def _videos(dataset: Dataset, tables: Tables, asked: Sequence[str], origins: Map
     every = (
         each for each in known(tables.sources("source_uri", uris)) if each.source_uri in uris or each.source_id in ids
     )
-    return [each._replace(aliases=each.aliases or aliases.get(each.source_id or "", ())) for each in every]
+    return [each._replace(aliases=each.aliases or aliases.get(each.source_id or "", ())) for each in every] + awaited
+
+
+def _awaited(dataset: Dataset, name: str) -> Removed:
+    """Return a video that an unfinished job has yet to curate. Raises DatasetError for any other unknown name."""
+    uri, is_unfinished = without_passwords(absolute(name)), read_live(dataset.storage) is not None
+    if is_unfinished and has_films_name(without_query(name)) and not is_glob(name) and is_there(name):
+        return Removed(uri)
+    hint = "its job is unfinished, so give the whole path or URL of a video that it has not reached"
+    if not is_unfinished:
+        hint = "give its path or URL as in sources/, its file name, a pattern with *, its source_id or a clip's clip_id"
+    raise DatasetError(f"{dataset} has no video {name!r}; {hint}")
 
 
 def _as_stored(name: str) -> set[str]:
@@ -341,7 +372,7 @@ def _signed(name: str, known: list[Removed]) -> set[str]:
     return {each.source_uri for each in found}
 
 
-def _named(dataset: Dataset, name: str, known: list[Removed]) -> set[str]:
+def _named(name: str, known: list[Removed]) -> set[str]:
     """URIs of the videos that a file name, archive or pattern means."""
     exact = _as_stored(name)
     found = {each.source_uri for each in known if each.source_uri.partition("::")[0].endswith(f"/{name}")}
@@ -360,9 +391,4 @@ def _named(dataset: Dataset, name: str, known: list[Removed]) -> set[str]:
     if not found and ("*" in name or "?" in name):
         patterns = [each.replace("[", "[[]") for each in (*exact, f"*/{name}")]
         found = {each.source_uri for each in known if any(fnmatchcase(each.source_uri, one) for one in patterns)}
-    if not found:
-        raise DatasetError(
-            f"{dataset} has no video {name!r}; give its path or URL as in sources/, its file name, a pattern with *, "
-            "its source_id or the clip_id of one of its clips"
-        )
     return found

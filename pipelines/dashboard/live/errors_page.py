@@ -54,7 +54,8 @@ def _sources(dataset: OpenDataset) -> list[dict[str, Any]]:
         "SELECT status = 'ok' AND clips > 0, coalesce(reason, status), count(*), "
         "list({'source_uri': source_uri, 'reason': reason, 'message': message, 'duplicate_of': duplicate_of} "
         f"ORDER BY source_uri)[:{_VIDEOS}] "
-        "FROM sources WHERE status != 'ok' OR clips = 0 OR lost_error_s > 0 GROUP BY 1, 2 ORDER BY 3 DESC, 2"
+        "FROM sources WHERE status != 'ok' OR clips = 0 OR lost_error_s > 0 OR reason = 'truncated' "
+        "GROUP BY 1, 2 ORDER BY 3 DESC, 2"
     )
     return [
         {

@@ -115,7 +115,8 @@ class LivePage:
             f"coalesce(sum(duration_s), 0), {', '.join(f'coalesce(sum({name}), 0)' for name in stages)} FROM sources"
         )[0]
         lately = self.data.ask_sources(
-            "SELECT source_uri, coalesce(message, reason, status) FROM sources WHERE status = 'failed' LIMIT 20"
+            "SELECT source_uri, coalesce(message, reason, status) FROM sources "
+            "WHERE status = 'failed' OR reason = 'truncated' LIMIT 20"
         )
         cost = [
             (

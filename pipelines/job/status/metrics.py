@@ -119,7 +119,7 @@ class Metrics:
     def source(self, row: dict[str, Any]) -> None:
         """A source is done; `row` is its row of `sources/`."""
         self._sources.inc(1, {"outcome": row["status"]})
-        if row["status"] == "failed":
+        if row["status"] == "failed" or row.get("reason") == "truncated":
             self._errors.inc(1, {"stage": "sources", "reason": row["reason"]})
         for column, counter in (("duration_s", self._video), ("kept_s", self._kept)):
             if row.get(column):

@@ -33,6 +33,7 @@ from pipelines.store.missing_scores import FAILURES
 
 _NAMED_VIDEOS = 10
 _MOSTLY = 2 / 3  # of the videos; the detector also finds a false cut in some single shots
+_IS_TRUNCATED = pc.coalesce(pc.field("reason"), pc.scalar("")) == "truncated"
 _HAS_CLIPS = pc.field("clips").is_valid() & (pc.field("clips") > 0)
 _ON_ERRORS_PAGE = "the dashboard's Errors page lists them"
 
@@ -72,9 +73,18 @@ def no_clip_lines(dataset: Dataset) -> list[str]:
 
 def lost_footage_lines(dataset: Dataset) -> list[str]:
     """The same for the videos that gave clips, but lost others to an error."""
-    number, named = _videos_where(dataset, _HAS_CLIPS & (pc.field("lost_error_s") > 0))
+    has_loss = (pc.field("lost_error_s") > 0) & ~_IS_TRUNCATED
+    number, named = _videos_where(dataset, _HAS_CLIPS & has_loss)
     said = {row["source_uri"]: f"{clock(row['lost_error_s'])} ({row['reason']})" for row in named}
-    return _listed(number, "lost footage to an error", said, "see `lost_error_s` in sources/")
+    return _listed(number, "lost footage to an error", said, "see `lost_error_s` in sources/") + truncated_lines(dataset)
+
+
+def truncated_lines(dataset: Dataset) -> list[str]:
+    """The same for the videos that gave clips, but whose files end early."""
+    number, named = _videos_where(dataset, _HAS_CLIPS & _IS_TRUNCATED)
+    said = {row["source_uri"]: no_clip_words(row) for row in named}
+    lines = _listed(number, "ended early, as after an interrupted copy", said, _ON_ERRORS_PAGE)
+    return [*lines, "Copy the whole files, and run the job again."] if lines else []
 
 
 def already_cut_lines(dataset: Dataset, spec: Spec) -> list[str]:
@@ -107,7 +117,7 @@ def _videos_where(dataset: Dataset, condition: pc.Expression) -> tuple[int, list
     """Return their number, and the rows of the first few."""
     number, named = 0, list[dict[str, Any]]()
     for name in dataset.source_files():
-        more = len(dataset.source_part(name, ["clips", "lost_error_s"]).filter(condition))
+        more = len(dataset.source_part(name, ["clips", "lost_error_s", "reason"]).filter(condition))
         number += more
         if more and len(named) < _NAMED_VIDEOS:
             rows = dataset.source_part(name, SOURCES.names).filter(condition)

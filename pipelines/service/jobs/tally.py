@@ -81,7 +81,7 @@ class Tallies:
 
 def _sources(dataset: Dataset, name: str) -> Tally:
     table = dataset.read_table(name)
-    failed = table.filter(pc.equal(table["status"], "failed"))
+    failed = table.filter((pc.field("status") == "failed") | (pc.field("reason") == "truncated"))
     return Tally(
         sources=_counts(table["status"]),
         reasons=_counts(failed["reason"]),

@@ -161,13 +161,19 @@ def test_an_encrypted_film_is_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("codec", "suffix"), [("libx264", "h264"), pytest.param("libx265", "hevc", marks=pytest.mark.long)]
 )
-def test_a_raw_stream_is_told_from_an_empty_film(tmp_path: Path, codec: str, suffix: str) -> None:
-    film = made(tmp_path, codec=codec).path
-    raw = tmp_path / f"film.{suffix}"
-    command = ["ffmpeg", "-v", "error", "-i", str(film), "-c", "copy"]
-    subprocess.run([*command, str(raw)], check=True)
-    with pytest.raises(CannotDecode, match=f"a raw {suffix} stream") as failure:
-        probe(raw)
+def test_a_raw_stream_has_the_frames_and_the_rate_of_its_video(tmp_path: Path, codec: str, suffix: str) -> None:
+    film, raw = made(tmp_path, codec=codec).path, tmp_path / f"film.{suffix}"
+    subprocess.run(["ffmpeg", "-v", "error", "-i", str(film), "-c", "copy", str(raw)], check=True)
+    found, expected = probe(raw), probe(film)
+    assert found.times_s == pytest.approx(expected.times_s)
+    assert found.decode_rank.tolist() == expected.decode_rank.tolist() != sorted(expected.decode_rank)
+
+
+def test_no_frame_rate_is_guessed_for_a_raw_stream(tmp_path: Path) -> None:
+    source = ["-f", "lavfi", "-i", "testsrc=s=64x64:d=0.2", "-x265-params", "log-level=0:vui-timing-info=0"]
+    subprocess.run(["ffmpeg", "-v", "error", *source, str(tmp_path / "a.hevc")], check=True)
+    with pytest.raises(CannotDecode, match="without a frame rate; give it one") as failure:
+        probe(tmp_path / "a.hevc")
     assert failure.value.reason == "no_timestamps"
 
 

@@ -25,7 +25,7 @@ from pipelines.spec.sections import Input
 from tests.cloud_stores import ACCOUNT
 from tests.pipelines.inputs.found_sources import find_sources
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import job, write_short_films
+from tests.pipelines.job.jobs import job, write_distinct_videos
 from tests.pipelines.service.service_rig import Rig
 from tests.sweeps import with_long
 
@@ -37,14 +37,14 @@ NAMES = ["a #1 100%20+b", "plain", "why?"]
 def upload_videos(bucket: str, folder: Path) -> None:
     """Into `videos/`, each with its name as its caption."""
     storage = Storage(bucket)
-    for name, video in zip(NAMES, sorted(write_short_films(folder / "videos", len(NAMES)).iterdir()), strict=True):
+    for name, video in zip(NAMES, sorted(write_distinct_videos(folder / "videos", len(NAMES)).iterdir()), strict=True):
         storage.write(f"videos/{name}.mp4", video.read_bytes())
         storage.write(f"videos/{name}.txt", name.encode())
 
 
-def clipmill(*words: str, code: int = 0) -> str:
+def clipmill(*words: str) -> str:
     result = CliRunner().invoke(main, words, catch_exceptions=False)
-    assert result.exit_code == code, result.output
+    assert result.exit_code == 0, result.output
     return result.output
 
 
@@ -65,8 +65,7 @@ def test_videos_are_curated_recognised_and_removed_under_any_spelling(any_bucket
         curate(job(f"{any_bucket}/videos", out))
     assert captions(out) == NAMES
 
-    said = clipmill("remove", out, f"{other}/videos/plain.mp4", "--yes", code=1)
-    assert "why?.mp4: the same footage" in said  # the films are of one shot
+    clipmill("remove", out, f"{other}/videos/plain.mp4", "--yes")
     sources = Dataset(out).sources()
     (tmp_path / "list.txt").write_text("".join(f"{other}/videos/{name}.mp4\n" for name in NAMES))
     inputs = {"uris": [str(tmp_path / "list.txt"), f"{canonical(any_bucket)}/videos"]}

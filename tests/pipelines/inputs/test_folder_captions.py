@@ -252,3 +252,65 @@ def test_a_release_keeps_its_clips_beside_a_folders_captions_and_a_new_dataset_t
         assert set(curate(new).clips()["caption_source"].to_pylist()) == {"a dog", "cars"}
     assert kept["caption_source"].null_count == len(kept) == len(before)
     assert any("2 videos keep the clips of an earlier run" in each for each in warnings)
+
+
+def place_of(where: str, folder: Path, files: dict[str, bytes]) -> Path | str:
+    if where == "zip":
+        return packed(folder / "set.zip", files)
+    if where == "store":
+        root = f"/{uuid4().hex}/set"
+        fsspec.filesystem("memory").pipe({f"{root}/{name}": data for name, data in files.items()})
+        return f"memory:/{root}"
+    return filled(folder / "set", files)
+
+
+@pytest.mark.parametrize("where", ["disk", "zip", "store"])
+@pytest.mark.parametrize(
+    ("code_page", "texts"),
+    [
+        ("cp1252", ["a naïve painting", "una città di notte, è bella", "Un café près de la forêt", "a dog"]),
+        ("cp1252", ["a naïve painting", "a dog runs on the beach", "two people talk in a kitchen", "a red car drives through the city at night", "a bird sits on a branch"]),
+        ("cp1250", ["żółty samochód", "pies biegnie po plaży"]),
+        ("gbk", ["猫在睡觉", "一只狗在海滩上奔跑", "一辆红色的汽车在夜晚的城市里行驶"]),
+    ],
+)
+def test_the_captions_of_a_folder_are_read_in_one_code_page(tmp_path, where, code_page, texts):
+    expected = {f"{number}.mp4": text for number, text in enumerate(texts)} | {"utf8.mp4": "crème brûlée"}
+    files = {name: name.encode() for name in expected}
+    for name, text in expected.items():
+        files[name.replace(".mp4", ".txt")] = text.encode("utf-8" if name == "utf8.mp4" else code_page)
+    said = []
+    assert captions(place_of(where, tmp_path, files), said) == expected
+    (warning,) = said
+    assert "/0.txt is not UTF-8" in warning
+
+
+AS_PEOPLE_NAME_THEM = {
+    "suffixes": {"videos/a.TXT": b"a dog, running", "videos/b.Json": b'{"caption": "cars"}'},
+    "stems": {"videos/A.txt": b"a dog, running", "videos/B.MP4.TXT": b"cars"},
+    "folder": {"Captions/A.TXT": b"a dog, running", "Captions/b.txt": b"cars"},
+    "lines": {"Videos.TXT": b"videos/a.mp4\nvideos/b.mp4\n", "Prompts.txt": b"a dog, running\ncars\n"},
+    "rows": {"METADATA.CSV": b'file_name,caption\nVideos/A.MP4,"a dog, running"\nB.mp4,cars\n'},
+    "excel": {"captions.txt": "file_name\tcaption\r\na.mp4\ta dog, running\r\nb.mp4\tcars\r\n".encode("utf-16")},
+    "commas": {"videos/metadata.txt": b'video,caption\na.mp4,"a dog, running"\nb.mp4,cars\n'},
+    "no header": {"videos/Captions.txt": b"a.mp4|a dog, running\n\nb.mp4|cars\n"},
+}
+
+
+@pytest.mark.parametrize("where", ["disk", "zip", "store"])
+@pytest.mark.parametrize("layout", AS_PEOPLE_NAME_THEM)
+def test_names_in_any_letter_case_and_tables_called_txt_give_captions(tmp_path, where, layout):
+    said = []
+    assert captions(place_of(where, tmp_path, VIDEOS | AS_PEOPLE_NAME_THEM[layout]), said) == BOTH
+    assert not said
+
+
+def test_videos_whose_names_differ_only_in_case_keep_their_own_captions(tmp_path):
+    files = {"a.mp4": b"a", "A.mp4": b"aa", "a.TXT": b"small", "b.mp4": b"b", "B.mp4": b"bb"}
+    files["metadata.csv"] = b"file_name,caption\nB.mp4,large\n"
+    assert captions(filled(tmp_path, files)) == {"a.mp4": "small", "A.mp4": None, "b.mp4": None, "B.mp4": "large"}
+
+
+def test_a_list_finds_its_videos_in_another_letter_case(tmp_path):
+    filled(tmp_path, {"Dog.MP4": b"a", "list.csv": b"uri,caption\ndog.mp4,a dog\n"})
+    assert captions(tmp_path / "list.csv") == {"Dog.MP4": "a dog"}

@@ -25,6 +25,14 @@ def write_short_films(folder: Path, number: int) -> Path:
     return folder
 
 
+def write_distinct_videos(folder: Path, number: int) -> Path:
+    """Up to five short videos that share no footage, so that a takedown of one is complete."""
+    folder.mkdir(parents=True)
+    for k, piece in enumerate(("bikes.1", "bunny", "carphone", "bikes.2", "bikes.4")[:number]):
+        make_film(folder / f"{k:03d}.mp4", [Shot(piece, 30 + k)], size=(128, 72))
+    return folder
+
+
 def job(folder: Path | str, out: Path | str, **changes: Any) -> Spec:
     """Clips of one to four seconds and their motion, no text. No preset: it would drop many tiny clips."""
     data: dict[str, Any] = {"input": {"uris": [str(folder)]}, "output": str(out), "scores": {"text": "off"}}

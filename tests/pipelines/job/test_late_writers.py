@@ -31,7 +31,7 @@ from pipelines.job.verify import verify
 from pipelines.trainers.run import Order, export_for
 from tests.pipelines.decisions import decide
 from tests.pipelines.job.in_process import in_process
-from tests.pipelines.job.jobs import job, write_short_films
+from tests.pipelines.job.jobs import job, write_distinct_videos, write_short_films
 from tests.synthetic import make_dataset
 from tests.workers.test_messages import segment
 from workers import tasks
@@ -203,12 +203,11 @@ def test_a_late_task_of_an_export_changes_no_shard(tmp_path, held_tasks):
 
 @pytest.mark.long
 def test_no_late_task_of_a_job_a_takedown_or_a_trainers_folder_changes_anything(tmp_path, held_tasks):
-    videos = write_short_films(tmp_path / "videos", 3)
+    videos = write_distinct_videos(tmp_path / "videos", 3)
     with in_process():
         dataset = curate(job(videos, tmp_path / "out/data"))
     export_for(dataset, Order("folder", caption="none", trigger="word"), tmp_path / "out/folder")
-    with pytest.raises(clipmill.DatasetError, match="the same footage"):  # the films are of one shot
-        clipmill.remove(dataset.storage.root, min(videos.iterdir()))
+    clipmill.remove(dataset.storage.root, min(videos.iterdir()))
     assert all(held_tasks[name] for name in ("_write_file", "_delete_now", "write_shard", "_write_task")), held_tasks
     assert not verify(dataset).problems
 

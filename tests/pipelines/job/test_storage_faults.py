@@ -1,9 +1,11 @@
 """Object stores that answer slowly or not at all, and disks that fill up: nothing is lost."""
 
 import errno
+import math
 import os
 import shutil
 import subprocess
+import time
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +13,10 @@ import pytest
 from click.testing import CliRunner
 
 from curation.cluster.connection import KEPT
+from curation.fetch._s3_files import S3Files
+from curation.storage.storage import Storage
 from pipelines.api.whole_job import curate
+from pipelines.catalog.dataset import Dataset
 from pipelines.commands.main import main
 from pipelines.errors import JobFailed
 from pipelines.job import curate as curate_module
@@ -51,6 +56,42 @@ def test_a_busy_object_store_costs_time_and_nothing_else(s3: Any, s3_faults: Fau
     curate(spec)
     s3.invalidate_cache()
     assert s3.find("films/out") == listing
+
+
+@pytest.fixture
+def impatient_client(s3: Any, monkeypatch: pytest.MonkeyPatch) -> Storage:
+    """A folder on S3 whose client gives up at once, so that a short outage outlasts its own retries."""
+    storage = Storage("s3://films/outage")
+    storage.fs = S3Files(config_kwargs={"retries": {"total_max_attempts": 1}})
+    monkeypatch.setattr(storage.fs, "retries", 1)
+    storage.write("a", b"first")
+    return storage
+
+
+REQUESTS = {
+    "read": lambda storage: storage.read("a") == b"first",
+    "write": lambda storage: storage.write("b", b"second") is None,
+    "list": lambda storage: "a" in storage.list(""),
+    "exists": lambda storage: storage.exists("a"),
+    "copy": lambda storage: storage.copy("a", "c") is None,
+}
+
+
+@pytest.mark.parametrize("kind", REQUESTS)
+def test_a_job_waits_for_the_end_of_an_outage(impatient_client: Storage, s3_faults: Faults, kind: str) -> None:
+    s3_faults.down_until = time.monotonic() + 1
+    with curate_module.written(Dataset(impatient_client.root)):
+        assert REQUESTS[kind](impatient_client)
+    assert time.monotonic() > s3_faults.down_until
+
+
+def test_only_a_job_waits_and_not_for_ever(impatient_client, s3_faults, monkeypatch) -> None:
+    monkeypatch.setattr(s3_faults, "down_until", math.inf)
+    with pytest.raises(OSError, match="request rate"):
+        impatient_client.read("a")
+    monkeypatch.setattr("curation.fetch.outages.PATIENCE_S", 0.2)
+    with pytest.raises(JobFailed), curate_module.written(Dataset(impatient_client.root)):
+        impatient_client.read("a")
 
 
 @pytest.mark.long
