@@ -1,7 +1,7 @@
 """Take passwords, signatures and tokens out of URLs, for all that people read or publish.
 
-A dataset hides only the passwords, since a signature or a token can be all that tells its URLs apart. Exports, reports,
-pages, logs and errors show none of these.
+A dataset's tables hide only the passwords, since a signature or a token can be all that tells their URLs apart. Its
+`job.yaml`, exports, reports, pages, logs and errors show none of these.
 """
 
 import hashlib
@@ -70,9 +70,19 @@ def _hidden_login(found: re.Match[str]) -> str:
     return f"{scheme}{user}:{HIDDEN}@"
 
 
+def as_in_job(url: str) -> str:
+    """Return a URL as `job.yaml` has it, which people publish. A hash stands for its tokens and signatures."""
+    stored = without_passwords(url)
+    if not has_secrets(stored):
+        return stored
+    return f"{without_secrets(url)}#{HIDDEN}{hashlib.sha256(stored.encode(errors='surrogateescape')).hexdigest()[:8]}"
+
+
 def is_hidden(url: str) -> bool:
-    """Return whether a URL lacks its password."""
-    return f":{HIDDEN}@" in url or any(each[0] == each[1] + HIDDEN for each in _PASSWORD_PARAMETER.finditer(url))
+    """Return whether a URL lacks its password or its token."""
+    if f":{HIDDEN}@" in url or ("://" in url and f"#{HIDDEN}" in url):
+        return True
+    return any(each[0] == each[1] + HIDDEN for each in _PASSWORD_PARAMETER.finditer(url))
 
 
 def has_secrets(url: str) -> bool:

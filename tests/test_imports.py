@@ -21,8 +21,8 @@ FRONT_ENDS = "api dashboard service commands"
 """The layers of `pipelines`, from the bottom. So the core imports no feature."""
 FOLDERS = {
     "curation": (
-        "version machine watchdog environment own_packages ray_usage gpu gpu_peaks precision plural url_secrets "
-        "advice addresses errors images bounded_json data_files stored_records weights fetch storage lists "
+        "version machine watchdog environment scratch own_packages ray_usage gpu gpu_peaks precision plural "
+        "url_secrets advice addresses errors images bounded_json data_files stored_records weights fetch storage lists "
         "video cuts clips scoring scorers dataset rules source stored_clip cluster runs"
     ),
     # The other actors come after these.
@@ -76,6 +76,7 @@ UNDECLARED = {
     "tokenizers": "transformers is built on it",
     "ftfy": "open_clip's tokenizer, which ours must equal, uses it",
     "requests": "Ray's job client, which we extend, uses it",
+    "botocore": "s3fs is built on it",
     "pandas": "only for `to_pandas`; Ray Data needs it",
     "lpips": "optional, and the error names it",
     "opentelemetry": "optional, and the error names it",

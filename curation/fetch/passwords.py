@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from curation.environment import config_folder
-from curation.url_secrets import is_hidden, map_texts, without_passwords
+from curation.url_secrets import as_in_job, is_hidden, map_texts, without_passwords
 
 _LOGIN_AND_HOST = re.compile(r"[^/:]*://[^/]*@[^/]*")
 _KEYS_WITH_URLS = ("input", "output")
@@ -46,7 +46,7 @@ class Passwords:
 
 def hidden_in_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     """Return the data of a job spec as a dataset stores it."""
-    return {key: map_texts(without_passwords, each) if key in _KEYS_WITH_URLS else each for key, each in spec.items()}
+    return {key: map_texts(as_in_job, each) if key in _KEYS_WITH_URLS else each for key, each in spec.items()}
 
 
 def lacking_in_spec(spec: Mapping[str, Any]) -> list[str]:
@@ -61,7 +61,7 @@ def recalled_in_spec(spec: Mapping[str, Any], job: str = "") -> dict[str, Any]:
 
 
 def remember_spec(spec: Mapping[str, Any], job: str = "", *, replaces: bool = True) -> bool:
-    """Keep the URLs of a job spec that have a password. Return False if one is kept only until this process ends.
+    """Keep the URLs of a job spec that have a secret. Return False if one is kept only until this process ends.
 
     Args:
         job: keep them for this job of a service alone, whose users share one account.
@@ -69,7 +69,7 @@ def remember_spec(spec: Mapping[str, Any], job: str = "", *, replaces: bool = Tr
     """
     is_saved = True
     for url in _urls(spec):
-        stored = without_passwords(url)
+        stored = as_in_job(url)
         file = _file(job, stored)
         if stored != url and (replaces or not os.path.isfile(file)):
             _remember(file, url)

@@ -104,7 +104,9 @@ def _removal_lines(plan: Deletion) -> list[str]:
         if datasets:
             lines.append(title)
         for place, n in datasets.items():
-            lines.append(f"  {place}: " + (clip_count(n) if n >= 0 else "not found; it may still hold them"))
+            lines.append(
+                f"  {place}: " + (clip_count(n) if n >= 0 else "not found, or another copy's; it may still hold them")
+            )
     return [*lines, *_trace_lines("To delete:", plan.deleted), *_trace_lines("What remains:", plan.remaining)]
 
 

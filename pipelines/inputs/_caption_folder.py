@@ -156,7 +156,7 @@ class CaptionFolder:
         """Find the captions of these videos, which may be gone already."""
         found = OwnCaptions([], [], [], [])
         in_tables = set[str]()
-        for table, files in self._tables(sorted(filter(may_be_table, self.files))):
+        for table, files in self._tables(self._possible_tables([*videos, *others])):
             in_tables.update(files)
             described = self.editor.readers(table, videos).keys()
             shared = described & self.editor.readers(table, others).keys() if described else set()
@@ -168,7 +168,7 @@ class CaptionFolder:
         for name in sorted(self.files - in_tables):
             if name in sidecars:
                 (found.shared if name in of_others else found.sidecars).append(name)
-            elif may_be_table(name) and name not in of_others and self._may_name(name, videos):
+            elif may_be_table(name) and name not in of_others and may_name(self.content(name), videos):
                 found.unreadable.append(name)
         return found
 
@@ -181,12 +181,18 @@ class CaptionFolder:
 
     def delete_rows(self, videos: Collection[str], others: Collection[str]) -> None:
         """Do the same for the tables alone."""
-        for name in sorted(filter(may_be_table, self.files)) if videos else ():
+        for name in self._possible_tables([*videos, *others]) if videos else ():
             for table, files in self._tables([name]):
                 gone = self.editor.readers(table, videos).keys() - self.editor.readers(table, others).keys()
                 if gone:
                     rows = {key: same for key, same in table.rows.items() if key not in gone}
                     self._replace(files, _stem(name), rows, table.separator)
+
+    def _possible_tables(self, videos: Collection[str]) -> list[str]:
+        """A text or JSON file under any name may be a table, unless it is a video's sidecar."""
+        unread = self.files - sidecar_readers(self.files, videos).keys()
+        others = (name for name in unread if name.endswith((".txt", ".json")))
+        return sorted({*filter(may_be_table, self.files), *others})
 
     def _replace(self, files: Collection[str], stem: str, rows: RowsByKey, separator: str) -> None:
         self.remove(files)
@@ -202,25 +208,34 @@ class CaptionFolder:
         found = []
         for name in names:
             folder, leaf = posixpath.split(name)
-            if leaf in CAPTION_LINES or name not in self.files:
+            has_video_lines = any(posixpath.join(folder, each) in self.files for each in VIDEO_LINES)
+            if (leaf in CAPTION_LINES and has_video_lines) or name not in self.files:
                 continue
             beside = (posixpath.join(folder, each) for each in CAPTION_LINES if leaf in VIDEO_LINES)
             files = [name, *[each for each in beside if each in self.files][:1]]
+            read_as = name if may_be_table(name) else usual_table_name(name)
             with suppress(ValueError):
-                table = self.editor.parse(name, {each: self.content(each) for each in files})
+                contents = {each: self.content(each) for each in files}
+                table = self.editor.parse(read_as, contents | {read_as: contents[name]})
                 if table.rows:
                     found.append(Stored(table, files))
         return found
-
-    def _may_name(self, table: str, videos: Collection[str]) -> bool:
-        data = self.content(table)
-        stems = (posixpath.splitext(posixpath.basename(video))[0] for video in videos)
-        return b"\0" in data or any(stem.encode() in data for stem in stems)
 
     def _list(self, name: str) -> None:
         while name:
             name, leaf = posixpath.split(name)
             self._folders[f"{self.place.root}/{name}".rstrip("/")].add(leaf)
+
+
+def may_name(data: bytes, videos: Collection[str]) -> bool:
+    """Return whether a file can hold one of these videos' names, perhaps in UTF-16 or with JSON's escapes."""
+    stems = (posixpath.splitext(posixpath.basename(video))[0] for video in videos)
+    return b"\0" in data or b"\\u" in data or any(stem.encode() in data for stem in stems)
+
+
+def usual_table_name(name: str) -> str:
+    """Return a name beside this one, under which its file would be read as a table of captions."""
+    return posixpath.join(posixpath.dirname(name), f"captions{posixpath.splitext(name)[1]}")
 
 
 def _is_read_by_job(leaf: str) -> bool:

@@ -34,7 +34,7 @@ def names_beside(video: str, suffixes: Collection[str] = SUFFIXES) -> list[str]:
 
 def other_spellings(names: Iterable[str]) -> dict[str, str]:
     """Return the sidecars that have another letter case than their videos, by their names in `names_beside`."""
-    sidecars, stems = [], set()
+    sidecars, stems = [], set[str]()
     for name in names:
         if name.lower().endswith(SUFFIXES):
             sidecars.append(name)

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from curation.lists.layout import Layout, Video, plain_name
-from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, VIDEO_LINES, CaptionTable, records_of
+from pipelines.inputs._caption_tables import CAPTION_LINES, TABLE, TEXT_TABLE, VIDEO_LINES, CaptionTable, records_of
 from pipelines.inputs._rows import Rows
 from pipelines.inputs._tree import Tree
 from pipelines.inputs.found import Reading
@@ -38,7 +38,8 @@ class Table(NamedTuple):
 def may_be_table(name: str) -> bool:
     """Return whether a file has the name of a table, or of a part of one."""
     leaf = posixpath.basename(name)
-    return leaf in (*VIDEO_LINES, *CAPTION_LINES) or bool(TABLE.fullmatch(leaf)) or is_table_only(name)
+    is_named = bool(TABLE.fullmatch(leaf) or TEXT_TABLE.fullmatch(leaf))
+    return leaf in (*VIDEO_LINES, *CAPTION_LINES) or is_table_only(name) or is_named
 
 
 def is_table_only(name: str) -> bool:

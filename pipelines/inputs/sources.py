@@ -56,7 +56,7 @@ from pipelines.inputs._rows import Rows, embedded
 from pipelines.inputs._segmented import of_playlist
 from pipelines.inputs._tree import Stored, in_any_case
 from pipelines.inputs.folder import _has_videos_name, has_films_name
-from pipelines.inputs.found import Found, Reading, found_at, tables
+from pipelines.inputs.found import Found, Reading, found_at, local_file, tables
 from pipelines.inputs.partition import Owner
 from pipelines.inputs.upload_captions import FOLDER as UPLOADS
 
@@ -328,6 +328,8 @@ def _listed(
             sources = located.sources(as_sources(some))
             if asks_sizes:
                 sources = _with_sizes(list(sources), reading, pool)
+            elif reading.options.sidecars:  # it looks at each local video anyway
+                sources = map(_with_version, sources)
             yield from tables(with_sidecars(sources, reading, metadata, remote=False, top=folder))
     rows.end()
 
@@ -348,6 +350,11 @@ def _with_sizes(sources: list[Found], reading: Reading, pool: ThreadPoolExecutor
         if other := names(folder).get(name) or names(folder).get(name.lower()):
             seen[uri] = _stat(local_uri(f"{folder}/{other}"), reading)
     return (seen[each.uri]._replace(part=each.part) if each.uri in seen else each for each in sources)
+
+
+def _with_version(source: Found) -> Found:
+    """Enough to notice a local file's change. Its size would start a search for copies among millions."""
+    return source._replace(version=local_file(source.uri).version) if source.uri.startswith("/") else source
 
 
 def _paired(uri: str, reading: Reading) -> Records | None:

@@ -171,6 +171,7 @@ class Survey:
             SELECT uri, named.version, uri IN (SELECT uri FROM parts WHERE spans)
             FROM named JOIN done USING (uri) ANTI JOIN pending USING (uri)
             WHERE named.version IS NOT NULL AND named.version IS DISTINCT FROM done.version
+                AND (named.size IS NOT NULL OR done.version IS NOT NULL)  -- else all of a long list would be read
         """
         return {_text(uri): Touched(*rest) for uri, *rest in self._rows(sql)}
 

@@ -22,7 +22,14 @@ from curation.lists.reader import NoColumn
 from curation.plural import plural
 from curation.storage.storage import TEMPORARY_PREFIX, Storage
 from pipelines.catalog.words.formatting import some_of
-from pipelines.inputs._caption_folder import CaptionFolder, OwnCaptions, Place, sidecar_readers
+from pipelines.inputs._caption_folder import (
+    CaptionFolder,
+    OwnCaptions,
+    Place,
+    may_name,
+    sidecar_readers,
+    usual_table_name,
+)
 from pipelines.inputs._caption_tables import CAPTION_LINES, VIDEO_LINES
 from pipelines.inputs._sidecars import SUFFIXES, values_of
 from pipelines.inputs._tree import FILE_BYTES
@@ -103,15 +110,16 @@ class _Merge:
                 self._add_sidecar(name, data, readers[name])
             elif posixpath.basename(name) in (*VIDEO_LINES, *CAPTION_LINES):
                 self._add_lines(name, data)
-            elif may_be_table(name):
+            elif may_be_table(name) and not name.endswith(".txt"):
                 self._add_table(name, {name: data})
             else:
                 self._add_unmatched(name, data)
 
     def end(self) -> None:
         """Where an earlier file of another kind would win, write the new caption as the sidecar that ranks first."""
-        for name in self._lines.keys() - self._paired:
-            self.outcome.problems[name] = f"send {VIDEO_LINES[0]} and {CAPTION_LINES[0]} together"
+        for name in sorted(self._lines.keys() - self._paired):
+            if not self._add_if_table(name, self._lines[name]):
+                self.outcome.problems[name] = f"send {VIDEO_LINES[0]} and {CAPTION_LINES[0]} together"
         described = {video for videos in self.outcome.readers.values() for video in videos}
         wanted, merged = self._alone.captions(described), self._folder.captions(described)
         outranked = [video for video in wanted if wanted[video] != merged.get(video) and len(wanted[video]) == 1]
@@ -142,19 +150,27 @@ class _Merge:
 
     def _add_unmatched(self, name: str, data: bytes) -> None:
         """It may be a table under any name. Otherwise it is kept, since its video may come later."""
-        if name.endswith(".json"):
-            as_table = posixpath.join(posixpath.dirname(name), "captions.json")
-            try:
-                table = read_table(self._folder, as_table, {as_table: data})
-            except ValueError:
-                table = None
-            if table and self._folder.editor.readers(table, self._folder.place.videos):
-                self._add_rows(name, table, None)
-                return
+        if self._add_if_table(name, data):
+            return
         self._folder.write(name, data)
         self.outcome.problems[name] = "no uploaded video or photo has this name"
         if video := self._by_stem.get(_stem(name)):
             self.outcome.problems[name] += f"; for {video}, send it in a folder of the same path"
+
+    def _add_if_table(self, name: str, data: bytes) -> bool:
+        """Return whether a file with a sidecar's suffix was a table. Any JSON object can look like one."""
+        suffix = posixpath.splitext(name)[1]
+        if suffix not in (".json", ".txt"):
+            return False
+        as_table = usual_table_name(name)
+        try:
+            table = read_table(self._folder, as_table, {as_table: data})
+        except ValueError:
+            return False
+        if suffix == ".json" and not self._folder.editor.readers(table, self._folder.place.videos):
+            return False
+        self._add_rows(name, table, None)
+        return True
 
     def _add_lines(self, name: str, data: bytes) -> None:
         self._lines[name] = data
@@ -333,7 +349,7 @@ class UploadedCaptions:
             batches.append(f"{STATE}/{number}")
         self._storage.write(f"{batches[-1]}/{name}", data)
         refused = self.refused()
-        if (refused or removed) and may_be_table(name):
+        if (refused or removed) and (may_be_table(name) or may_name(data, [*refused, *removed])):
             batch = self._folder(batches[-1], self.place)
             batch.delete_rows(refused, others=())
             batch.delete_rows(removed, others=set(self.place.videos).difference(removed))

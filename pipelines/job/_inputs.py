@@ -15,7 +15,7 @@ from curation.lists.layout import plain_name
 from curation.plural import plural
 from curation.scorers.captions.fields import is_field
 from curation.scoring.plan import columns_of
-from curation.url_secrets import is_hidden, without_passwords, without_secrets
+from curation.url_secrets import as_in_job, is_hidden, without_passwords, without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.inputs import read_job_inputs, write_job_inputs
 from pipelines.catalog.migrations.inputs import UNCOMPARED
@@ -39,7 +39,7 @@ from pipelines.store.commit import compact_sources, replace_sources
 from pipelines.store.input_changes import delete_sources, rename_sources, update_clips
 
 _QUIET_S = 3.0
-_NO_PASSWORD = "a dataset stores no password, and this account has not given that one"
+_NO_PASSWORD = "a dataset stores no password or token, and this account has not given that one"
 
 
 def with_earlier_inputs(spec: Spec) -> tuple[Spec, list[str]]:
@@ -48,8 +48,8 @@ def with_earlier_inputs(spec: Spec) -> tuple[Spec, list[str]]:
         earlier = parse_spec(stored_job(spec.output), f"{spec.output}/job.yaml").input.uris
     except SpecError as error:
         raise Refused(f"--add: {error}") from None
-    given = {without_passwords(uri): uri for uri in spec.input.uris}
-    earlier = [given.get(without_passwords(uri), uri) for uri in earlier]  # a password may have changed
+    given = {as_in_job(uri): uri for uri in spec.input.uris}
+    earlier = [given.get(as_in_job(uri), uri) for uri in earlier]  # a password may have changed
     gone = [uri for uri in earlier if not is_hidden(uri) and not is_there(uri)]
     uris = distinct(absolute(uri) for uri in (*earlier, *spec.input.uris) if uri not in gone or uri in spec.input.uris)
     remarks = [f"the dataset's input {uri} is no longer there; its clips stay" for uri in gone]
@@ -63,7 +63,7 @@ def read_inputs(spec: Spec, show: Callable[[Progress], None]) -> Named:
     if is_hidden(spec.input.path or ""):
         raise Refused(f"input.path: {_NO_PASSWORD}; give it again with --set")
     for uri in filter(is_hidden, spec.input.uris):
-        remarks.append(f"{without_secrets(uri)} is left out: {_NO_PASSWORD}; give that URL again")
+        remarks.append(f"{without_secrets(uri.partition('#*')[0])} is left out: {_NO_PASSWORD}; give that URL again")
     spec = spec.with_input(uris=[uri for uri in spec.input.uris if not is_hidden(uri)])
     reading = Reading(spec.input, remarks.append, taken=taken)
     if spec.input.partition is not None:

@@ -36,7 +36,7 @@ from pipelines.search import examples
 from pipelines.search.concept_columns import check_names, drop_concept, update_concepts
 from pipelines.search.find import is_clip_id, read_picture
 from pipelines.spec import Spec, SpecError, parse_spec
-from pipelines.spec.changes import resolve, write_job
+from pipelines.spec.changes import check_server, resolve, write_job
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
 
 Example = str | os.PathLike[str]
@@ -106,6 +106,8 @@ def define(dataset: Dataset, name: str, given: Definition) -> None:
             way_out = "give it a text or another example, or delete it with `clipmill concept --delete`"
             raise DatasetError(f"{name} would have neither words nor an example of it; {way_out}")
         _check_examples(dataset, given)
+        if concept.ask:
+            check_server(spec.models)
         running = with_former_models(spec)
         if not concept.ask and "similarity" not in running.choices():
             raise DatasetError("; ".join(retired_role_warnings(spec, running)))

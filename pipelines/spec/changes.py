@@ -92,10 +92,12 @@ def job_models(dataset: Dataset) -> dict[str, Choice]:
     if not dataset.storage.exists("job.yaml"):
         return {}
     try:
-        return Models.model_validate(stored_job(dataset.storage.url()).get("models") or {}).choices()
+        models = Models.model_validate(stored_job(dataset.storage.url()).get("models") or {})
+        check_server(models)
+        return models.choices()
     except (SpecError, ValueError) as error:
         raise DatasetError(
-            f"{dataset}/job.yaml: its models cannot be read ({error}); --no-piece-captions does without them"
+            f"{dataset}/job.yaml: its models cannot be used ({error}); --no-piece-captions does without them"
         ) from None
 
 
@@ -128,6 +130,13 @@ def allow_named_key(spec: Spec, changes: Iterable[str], dataset: str | None) -> 
         return
     if dataset is None or _names_server_and_key(changes, chat) or _has_allowed_chat(dataset):
         chat_keys.allow(chat.key_pairs())
+    check_server(spec.models)
+
+
+def check_server(models: Models) -> None:
+    """Raise SpecError for a chat server without a key that only a dataset names. One with a key is refused later."""
+    if models.chat and models.chat.key is None and (refusal := chat_keys.refusal_of_frames(models.chat.urls)):
+        raise SpecError(f"models.chat: {refusal}")
 
 
 def _names_server_and_key(changes: Iterable[str], chat: Chat) -> bool:

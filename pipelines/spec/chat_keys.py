@@ -1,4 +1,4 @@
-"""Which variable of the environment may go to which chat server. A dataset's `job.yaml` never decides that.
+"""Which chat server may get frames, and which variable of the environment. A dataset's `job.yaml` never decides that.
 
 A pair is written `VARIABLE@URL`, and a server without a key `@URL`. It is allowed once the user has named it.
 """
@@ -7,11 +7,13 @@ import os
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from curation.environment import config_folder
 
 VARIABLE = "CLIPMILL_CHAT_KEYS"
 """If it is set, it has all allowed pairs. A job on a cluster gets those of whoever submitted it."""
+_THIS_MACHINE = ("localhost", "127.0.0.1", "::1")
 _named_here: set[str] = set()  # they hold for this process also where the home folder is read-only
 
 
@@ -49,6 +51,16 @@ def refusal(key: str, urls: Iterable[str]) -> str | None:
     server = unknown[0].partition("@")[2]
     way_out = f"If that server may have it, add {' '.join(unknown)} to {where}"
     return f"this account has not sent its variable {key} to {server} before. {way_out}"
+
+
+def refusal_of_frames(urls: Iterable[str]) -> str | None:
+    """The same for the frames that a server without a key gets. A cluster's job was checked where it was submitted."""
+    remote = [url for url in urls if urlsplit(url).hostname not in _THIS_MACHINE]
+    unknown = sorted(pairs(None, remote) - allowed())
+    if not unknown or VARIABLE in os.environ:
+        return None
+    way_out = f"If it may have them, add {' '.join(unknown)} to {_file()}"
+    return f"this account has not sent frames to {unknown[0].removeprefix('@')} before. {way_out}"
 
 
 def _parsed(text: str) -> set[str]:

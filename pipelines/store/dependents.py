@@ -49,8 +49,11 @@ def media_in_use(dataset: Dataset) -> set[str]:
     return {name for column in columns for name in pc.unique(column.drop_null()).to_pylist()}
 
 
-def register(merged: Dataset) -> list[str]:
-    """Tell each part that this dataset depends on it. Returns a warning for each that cannot be written to."""
+def register(merged: Dataset, *, is_merge: bool = True) -> list[str]:
+    """Tell each part that this dataset depends on it. Returns a warning for each that cannot be written to.
+
+    Only a merge gives a copy of a merged dataset the parts of its original.
+    """
     media: dict[str, list[str]] = defaultdict(list)
     for name in sorted(media_in_use(merged)):
         key, _, inside = name.partition("/")
@@ -58,7 +61,9 @@ def register(merged: Dataset) -> list[str]:
     identity, warnings = dataset_id(merged), []
     for part in (read_parts(merged.storage) or Parts()).parts:
         try:
-            _register(Storage(part.location(merged.storage)), merged, identity, part.key, media[part.key])
+            storage = Storage(part.location(merged.storage))
+            if is_merge or not is_part_of_original(storage, merged):
+                _register(storage, merged, identity, part.key, media[part.key])
         except (OSError, ValueError, ImportError) as error:
             warnings.append(f"{part.uri} cannot note that {merged} depends on it ({error}); do not prune it")
     return warnings
@@ -91,6 +96,16 @@ def pinned_media(storage: Storage) -> set[str]:
 def dependents(storage: Storage) -> list[Dependent]:
     """Return the datasets that were merged from this one. A copy of a part has none. Raises Refused."""
     return [each for each in _entries(storage) if not each.is_found or _uses(each, storage)]
+
+
+def is_part_of_original(storage: Storage, merged: Dataset) -> bool:
+    """Whether a part belongs only to the dataset that `merged` is a copy of. Raises Refused."""
+    places = {
+        canonical_uri(Storage(each.place))
+        for each in _entries(storage)
+        if each.is_found and each.id == dataset_id(merged)
+    }
+    return bool(places) and canonical_uri(merged.storage) not in places
 
 
 def was_part(storage: Storage, merged: Dataset, key: str) -> bool:

@@ -132,6 +132,7 @@ STEPS = {
     8: Step(".preset.json", preset_of_job, creates=True),
     9: Step("job.yaml", _refused_by_older_versions),
     10: Step("job.yaml", _job_without_passwords),
+    11: Step("job.yaml", _job_without_passwords),  # 0.12 left their tokens and signatures
 }
 """By the format that each leads to."""
 

@@ -19,20 +19,20 @@ from pipelines.changes.removal._takedown import Takedown
 from pipelines.errors import Refused
 from pipelines.inputs.removed import COLUMNS, Removed, identities, is_removed, read_removed
 from pipelines.store.commit import compact
-from pipelines.store.dependents import Dependent, media_in_use, register
+from pipelines.store.dependents import Dependent, is_part_of_original, media_in_use, register
 from pipelines.store.small_sources import LOCATION_COLUMNS, with_new_locations
 
 
 def parts_holding(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, list[str] | None]:
     """By the place of each part that has any of these videos, or an unfinished removal, its names of them.
 
-    None for a part that cannot be found.
+    None for a part that cannot be found, or that belongs to the dataset of which this one is a copy.
     """
     found: dict[str, list[str] | None] = {}
     for place in _places(dataset).values():
         try:
             part = Dataset(place)
-            if not part.storage.exists("job.yaml"):
+            if not part.storage.exists("job.yaml") or is_part_of_original(part.storage, dataset):
                 found[place] = None
             elif (uris := uris_to_clear(part, videos)) or part.storage.exists(REMOVAL) or parts_holding(part, videos):
                 found[place] = uris
@@ -89,7 +89,7 @@ def follow_parts(dataset: Dataset) -> None:
     if uses_parts(dataset):
         compact(dataset, relocated(dataset))
     if _places(dataset):
-        register(dataset)
+        register(dataset, is_merge=False)
 
 
 def relocated(dataset: Dataset) -> Complete:

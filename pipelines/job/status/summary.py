@@ -76,7 +76,9 @@ def lost_footage_lines(dataset: Dataset) -> list[str]:
     has_loss = (pc.field("lost_error_s") > 0) & ~_IS_TRUNCATED
     number, named = _videos_where(dataset, _HAS_CLIPS & has_loss)
     said = {row["source_uri"]: f"{clock(row['lost_error_s'])} ({row['reason']})" for row in named}
-    return _listed(number, "lost footage to an error", said, "see `lost_error_s` in sources/") + truncated_lines(dataset)
+    return _listed(number, "lost footage to an error", said, "see `lost_error_s` in sources/") + truncated_lines(
+        dataset
+    )
 
 
 def truncated_lines(dataset: Dataset) -> list[str]:

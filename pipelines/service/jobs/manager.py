@@ -44,7 +44,7 @@ from pipelines.service.jobs.record import (
 )
 from pipelines.service.jobs.scheduler import Scheduler
 from pipelines.service.jobs.store import JobError, JobStore
-from pipelines.spec import Spec, SpecError, parse_spec
+from pipelines.spec import Spec, SpecError, chat_keys, parse_spec
 from pipelines.spec.changes import Scoring, named_scorers, resolve
 from pipelines.spec.presets import with_preset
 
@@ -129,6 +129,8 @@ class Jobs(JobList):
             with writing_to(name):
                 open_output(spec)
                 remember_spec(spec.model_dump(mode="json"), name)
+                if spec.models.chat and spec.models.chat.key is None:  # its inputs were checked, and its pages score
+                    chat_keys.allow(spec.models.chat.key_pairs())
                 record = Record(name, owner, now(), needs.cpus, gpus=needs.gpus, epoch=secrets.token_hex(4))
                 job = self.queue(record.but(wanted="upload") if upload else record)
             log.info("job %s submitted by %s", name, owner)

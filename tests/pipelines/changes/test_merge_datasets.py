@@ -5,6 +5,7 @@ import os
 import shutil
 import threading
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -350,3 +351,14 @@ def test_the_dashboard_serves_clips_from_the_parts(parts: tuple[Dataset, Dataset
         video, thumbnail = (client.get(f"/d/all/clip/{row['clip_id']}.{kind}").content for kind in ("mp4", "jpg"))
     assert video == b.clip_bytes(row)
     assert thumbnail == b.media.read(row["media_file"], row["thumbnail_offset"], row["thumbnail_size"])
+
+
+@pytest.mark.parametrize("how", ["copied", "moved"])
+def test_a_removal_from_a_copy_leaves_the_parts_of_its_original_alone(parts, tmp_path, how):
+    a, whole, other = parts[0], merged(parts)[0], tmp_path / "elsewhere/all"
+    other.parent.mkdir()
+    (shutil.copytree if how == "copied" else shutil.move)(str(whole), other)
+    for video in set(a.clips()["source_id"].to_pylist()):
+        with pytest.warns(UserWarning, match="may still hold") if how == "copied" else nullcontext():
+            clipmill.remove(other, video)
+    assert (len(ids(a)), len(ids(Dataset(other)))) == (CLIPS if how == "copied" else 0, CLIPS)

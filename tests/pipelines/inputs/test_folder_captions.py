@@ -269,7 +269,16 @@ def place_of(where: str, folder: Path, files: dict[str, bytes]) -> Path | str:
     ("code_page", "texts"),
     [
         ("cp1252", ["a naïve painting", "una città di notte, è bella", "Un café près de la forêt", "a dog"]),
-        ("cp1252", ["a naïve painting", "a dog runs on the beach", "two people talk in a kitchen", "a red car drives through the city at night", "a bird sits on a branch"]),
+        (
+            "cp1252",
+            [
+                "a naïve painting",
+                "a dog runs on the beach",
+                "two people talk in a kitchen",
+                "a red car drives through the city at night",
+                "a bird sits on a branch",
+            ],
+        ),
         ("cp1250", ["żółty samochód", "pies biegnie po plaży"]),
         ("gbk", ["猫在睡觉", "一只狗在海滩上奔跑", "一辆红色的汽车在夜晚的城市里行驶"]),
     ],

@@ -152,6 +152,17 @@ def test_a_second_card_keeps_the_first_cards_clips_and_captions(curated: list[st
     assert curated == ["a.mp4"] * 2, "the first card is recognised"
 
 
+def test_another_video_is_noticed_in_a_long_list(curated: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pipelines.inputs.sources.LONG_LIST", 0)
+    Path("list.txt").write_text("a/a.mp4\nc/c.mp4\n")
+    curate(f"list.txt -o out {SETTINGS}")
+    shutil.copy("b/b.mp4", "a/a.mp4")
+    Path("c/c.mp4").touch()
+    curate("-o out --add")
+    assert frames_by_path() == [(30, "a/a.mp4#"), (31, "a/a.mp4"), (32, "c/c.mp4")]
+    assert curated == ["a.mp4", "c.mp4", "a.mp4"]
+
+
 def test_only_the_named_videos_are_replaced_at_once_or_later(curated: list[str]) -> None:
     write_short_films(Path("new"), 5)
     curate(f"a b -o out {SETTINGS}")

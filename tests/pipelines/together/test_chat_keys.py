@@ -79,6 +79,18 @@ def test_a_dataset_does_not_choose_where_a_key_goes(made, given, command):
     assert made[1].asked == []
 
 
+@pytest.mark.parametrize(
+    "command", ["score out", "curate out/job.yaml", "curate --add -o out", "concept out b --ask B?"]
+)
+def test_nor_where_frames_go_without_a_key(made, given, command, monkeypatch):
+    monkeypatch.setattr(chat_keys, "_THIS_MACHINE", ())
+    (given / "job.yaml").write_text((given / "job.yaml").read_text().replace("key: MY_TOKEN", "key: null"))
+    result = run(*command.split())
+    assert (result.exit_code != 0, made[1].asked) == (True, [])
+    assert f"has not sent frames to {made[1].url}" in result.output
+    assert "has not sent" not in run("score", "out", "--set", f"models.chat.base_url={made[1].url}").output
+
+
 def test_neither_does_it_for_python_an_export_or_a_cluster(given):
     with pytest.raises(clipmill.Refused, match=REFUSAL):
         clipmill.score(given, progress=False)

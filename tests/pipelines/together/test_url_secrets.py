@@ -15,11 +15,14 @@ from curation.fetch.passwords import Passwords
 from curation.url_secrets import has_secrets, without_passwords, without_secrets
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.transaction import transaction
 from pipelines.commands.main import main
 from pipelines.errors import Refused
 from pipelines.export.shards import _samples
 from pipelines.export.shards.write import export
 from pipelines.inputs.found import Found
+from pipelines.job.output import open_output
+from pipelines.spec.changes import resolve
 from pipelines.store.input_changes import rename_sources
 from pipelines.trainers.run import Order, export_for
 from tests.pipelines.job.in_process import in_process
@@ -228,8 +231,28 @@ def test_no_file_has_a_password_while_a_dataset_resumes_grows_and_loses_a_video(
 
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "somebody else"))
     said, _ = site.run("curate", site.url("3.mp4"), "-o", "out", "--add")
-    assert "list.csv is left out: a dataset stores no password" in " ".join(said.split())
+    assert "list.csv is left out: a dataset stores no password or token" in " ".join(said.split())
     assert (statuses(out).count("ok"), leaks(out)) == (3, set())
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_job_yaml_has_no_token_and_its_job_still_finds_its_inputs(served, tmp_path, monkeypatch, is_old):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    urls = [f"{served[1].url}/0.mp4?token={SECRET}{number}" for number in range(2)]
+    out = tmp_path / "out"
+    spec = job(urls[0], out, **KEYS).with_input(uris=urls)
+    open_output(spec).make_folder("sources")
+    if is_old:
+        shutil.rmtree(tmp_path / "config")
+        (out / "job.yaml").write_text(spec.as_yaml(passwords=True))
+        (out / "format.json").write_text('{"format": 10}')
+        with transaction(Dataset(out)):
+            pass
+    assert not leaks(out)
+    assert resolve(str(out), ()).input.uris == urls
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "somebody else"))
+    open_output(spec)
+    assert not leaks(out)
 
 
 def test_an_old_dataset_keeps_its_passwords_until_the_home_folder_can(site, tmp_path, monkeypatch):
