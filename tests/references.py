@@ -23,7 +23,7 @@ from curation.dataset.schema import CLIPS, SCORES, SOURCES
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import all_fields
 from curation.scoring.plan import columns_of
-from curation.scoring.scorer import SOURCE
+from curation.scoring.scorer import INSPECT
 from curation.weights.implementations import IMPLEMENTATIONS, PROFILES
 from curation.weights.retired import RETIRED
 from pipelines.spec import Spec
@@ -62,7 +62,7 @@ def scores(default: bool) -> str:
         doc = column.doc
         if not all(label in doc for label in column.labels):
             doc += f" ({', '.join(column.labels)})"
-        if scorer is None or scorer.stage == SOURCE:
+        if scorer is None or scorer.stage == INSPECT:
             needs = ""
         else:
             needs = f"`{column.role}`" if column.role else ", ".join(f"`{each}`" for each in scorer.needs)

@@ -23,7 +23,7 @@ FOLDERS = {
     "curation": (
         "version machine watchdog environment scratch own_packages ray_usage gpu gpu_peaks precision plural "
         "url_secrets advice addresses errors images bounded_json data_files stored_records weights fetch storage lists "
-        "video cuts clips scoring scorers dataset rules source stored_clip cluster runs"
+        "video cuts clips scoring scorers dataset rules source cluster runs"
     ),
     # The other actors come after these.
     "workers": "cpu_clock wire child node_check ledger tasks rendering "

@@ -5,6 +5,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 import cv2
@@ -21,8 +22,8 @@ from curation.scoring.column import all_fields
 from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task
 from curation.scoring.prefetch import Prefetch
-from curation.scoring.runner import Runner, in_this_process
-from curation.scoring.scorer import Context
+from curation.scoring.runner import Runner, in_this_process, inspect
+from curation.scoring.scorer import INSPECT, Context
 from workers._isolated import Isolated
 from workers.child import CannotStart
 from workers.wire import Kind, message, messages, pack, unpack
@@ -75,17 +76,10 @@ class Batch:
             for column, cost in costs.items():
                 timings[column] = timings.get(column, 0.0) + cost * weight / total
 
-    def blocks(self, fields: Sequence[pa.Field], *, key_frames: bool, small_frames: bool) -> list[pa.Table]:
-        """One block for each message.
-
-        Args:
-            fields: those that the stage fills in, where `schema.CLIPS` may lack them.
-            key_frames, small_frames: whether a later stage needs these; else they are dropped here.
-        """
+    def blocks(self, fields: Sequence[pa.Field]) -> list[pa.Table]:
+        """One block for each message. `fields`: those that the stage fills in, where `schema.CLIPS` may lack them."""
         for *_, segment in self._segments:
             segment.schema = merged_schema([segment.schema, pa.schema(fields)])
-        for clip in self.clips:
-            clip.keep_frames(key_frames=key_frames, small_frames=small_frames)
         return [
             message(kind, uri, note, None if segment is None else pack(segment))
             for kind, uri, note, segment in self._messages
@@ -113,6 +107,14 @@ class _Warnings(logging.Handler):
 # ----------------------------------------------------------------------------------------------------------------------
 
 
+class Inspector(NamedTuple):
+    """The arguments of the `ScorerActor` in a reader. Also without tasks, it makes thumbnails and applies gates."""
+
+    tasks: Sequence[Task] = ()
+    gates: Sequence[Rule] = ()
+    crop_limit: float | None = None
+
+
 class ScorerActor:
     """Segment messages in, the same with the columns of its tasks out; others pass.
 
@@ -129,29 +131,30 @@ class ScorerActor:
         self,
         tasks: Sequence[Task],
         gates: Sequence[Rule] = (),
-        key_frames: bool = False,
-        small_frames: bool = False,
+        crop_limit: float | None = None,
         device: str = "cpu",
         threads: int = 1,
     ) -> None:
         """Load the models. Raises CannotStart.
 
         Args:
-            key_frames, small_frames: a later stage needs these.
+            crop_limit: of the decision whose crops and trims the scorers see, as for `plan_delivery`.
             device: `cpu`, `cuda`, or `auto` for a GPU that the user did not ask for, and which may be unusable.
         """
-        stage = tasks[0].stage if tasks else "images"
+        stage = tasks[0].stage if tasks else INSPECT
         problem = None if device == "cpu" else _gpu.device_problem(0)
         if problem and device == "cuda":
             raise CannotStart(f"stage {stage} asks for a GPU, but {problem}")
         self._warning = problem and f"the GPU stays idle: {problem}"
-        if stage != "text" and any(task.choices for task in tasks):  # text detection does not import torch on a CPU
+        if stage == INSPECT:
+            cv2.setNumThreads(threads)
+        elif stage != "text" and any(task.choices for task in tasks):  # text detection does not import torch on a CPU
             limit_threads(threads)
-        self._clock, self._gates, self._keep = clock_of(stage), gates, (key_frames, small_frames)
+        self._clock, self._gates, self._inspects = clock_of(stage), gates, stage == INSPECT
         self._fields = [field for task in tasks for column in task.columns for field in all_fields(column)]
         context = Context("cpu" if problem or device == "cpu" else "cuda", threads)
         loaded: dict[str, Any] = {}
-        self._runners = [self._runner(task, context, loaded) for task in tasks]
+        self._runners = [replace(self._runner(task, context, loaded), crop_limit=crop_limit) for task in tasks]
         self._served = [runner for task, runner in zip(tasks, self._runners, strict=True) if task.asks_server]
         self.models = {column: model for each in self._runners for column, model in each.models.items()}
         self._charged_s = time.process_time()
@@ -164,8 +167,8 @@ class ScorerActor:
         return pa.concat_tables(self.pack(unpacked))
 
     def prefetch_with(self, prefetch: Prefetch) -> None:
-        """Have these threads prepare the inputs of its scorers."""
-        for runner in self._runners:
+        """Have these threads prepare the inputs of its scorers. Those of `inspect` wait for each other's results."""
+        for runner in () if self._inspects else self._runners:
             runner.prefetch = prefetch
 
     def unpack(self, block: pa.Table) -> Batch:
@@ -192,17 +195,19 @@ class ScorerActor:
 
     def pack(self, batch: Batch) -> list[pa.Table]:
         """One block for each message of a scored batch."""
-        key, small = self._keep
-        return batch.blocks(self._fields, key_frames=key, small_frames=small)
+        return batch.blocks(self._fields)
 
     def apply(self, clips: Sequence[FinishedClip]) -> None:
         """Score the clips, then apply the gates."""
         if self._warning:
             logging.getLogger("curation").warning(self._warning)
             self._warning = None
-        for runner in self._runners:
-            # Each batch gets the whole time limit: a slow model may need more for a segment, without hanging.
-            runner.run(clips, before_batch=watchdog.allow)
+        if self._inspects:
+            inspect(clips, self._runners, before_batch=watchdog.allow)
+        else:
+            for runner in self._runners:
+                # Each batch gets the whole time limit: a slow model may need more for a segment, without hanging.
+                runner.run(clips, before_batch=watchdog.allow)
         for clip in clips:
             apply_gates(clip, self._gates)
 

@@ -1,4 +1,4 @@
-"""The actor that fetches one video, runs `SourceStage` on it within a time limit, and sends its clips on."""
+"""The actor that fetches one video, cuts and inspects it within a time limit, and sends its clips on."""
 
 import json
 import os
@@ -14,9 +14,9 @@ import pyarrow as pa
 from curation import watchdog
 from curation.clips.plan import StoredClip
 from curation.dataset.entries import Given, schema_of
-from curation.dataset.schema import CLIPS, merged_schema, scores_of
+from curation.dataset.schema import merged_schema
 from curation.dataset.segment import Segment
-from curation.dataset.steps import CannotSave, Handover, Steps
+from curation.dataset.steps import CannotSave, Steps
 from curation.dataset.telemetry import span
 from curation.errors import CannotDecode
 from curation.fetch.failures import RefusedByServer
@@ -30,10 +30,11 @@ from curation.source.position import reporting_position
 from curation.storage.storage import Storage
 from workers.child import answer_early
 from workers.node_check import container_of
+from workers.scoring import Inspector, ScorerActor
 from workers.source_files import SourceFiles
 from workers.wire import message, pack
 
-_TRACED = ("source_id", "status", "reason", "clips", "duration_s", "probe_s", "cuts_s", "clips_s", "scores_s")
+_TRACED = ("source_id", "status", "reason", "clips", "duration_s", "probe_s", "cuts_s", "clips_s")
 OVERDUE = 75
 """Exit code of a process whose source took too long."""
 _LEDGER_S = 30.0
@@ -43,23 +44,27 @@ _GRACE_S = 2.0  # for the timer, which waits while native code holds the interpr
 class SourceActor:
     """Turns a source's name into segment messages, then one report."""
 
-    def __init__(self, settings: SourceSettings, timeout_s: float, ledger: Any = None) -> None:
+    def __init__(
+        self, settings: SourceSettings, timeout_s: float, inspector: Inspector | None = None, ledger: Any = None
+    ) -> None:
         """Load the models.
 
         Args:
             settings: what is done with each source.
             timeout_s: wall seconds of work on one source after which it counts as hung. A native decoder cannot be
                 interrupted, so the process ends itself, after a word to the ledger.
+            inspector: None if the stage `inspect` has actors of its own.
             ledger: the `Ledger` actor that records a timeout; without one, only the exit code reports it.
         """
         cv2.setNumThreads(1)
         self._policy = enforce()
-        self._stage = SourceStage(settings)
+        self._inspect = None if inspector is None else ScorerActor(*inspector)
+        self.models = self._inspect.models if self._inspect else {}
+        self._stage = SourceStage(settings, is_inspected=bool(self.models))
         self._files = SourceFiles()
         self._paces: dict[str | None, Pace] = {}
         self._timeout_s = timeout_s
         self._ledger = ledger
-        self.models = [score.column for score in scores_of(CLIPS)]  # the columns that it may fill in
 
     def __call__(self, batch: pa.Table) -> Iterator[pa.Table]:
         """One message per segment as it is finished, and a report for each source of the batch."""
@@ -123,25 +128,27 @@ class SourceActor:
         self, uri: str, source: Fetched, given: Given, steps: Steps, stored: list[StoredClip]
     ) -> Generator[pa.Table, None, SourceReport | None]:
         """The messages before the report. Returns the report, or None after a handover."""
-        try:
-            for part in self._stage.run_entries(source.path, uri, given.entries, steps, stored):
-                if isinstance(part, Segment):
-                    if given.types:
-                        part.schema = merged_schema([part.schema, schema_of(given.types)])
-                    note = {"source_id": part.source_id, "index": part.index}
-                    yield message("segment", uri, note | ({"steps": steps.folder} if steps.folder else {}), pack(part))
-                elif isinstance(part, StoredSegment):
-                    yield message("receipt", uri, part.receipt)
-                elif isinstance(part, StepsFinished):
-                    yield message("progress", uri, asdict(part))
-                else:
-                    row: dict[str, Any] = part.row | ({} if source.size is None else {"size_bytes": source.size})
-                    if row["message"]:  # the user has never seen the temporary copy
-                        row["message"] = row["message"].replace(source.path, uri)
-                    return SourceReport(row, part.segments)
-        except Handover as handover:
-            if handover.steps:
-                yield message("handover", uri, {"steps": handover.steps, "source": self._files.share(source, steps)})
+        for part in self._stage.run_entries(source.path, uri, given.entries, steps, stored):
+            if isinstance(part, Segment):
+                if given.types:
+                    part.schema = merged_schema([part.schema, schema_of(given.types)])
+                note: dict[str, Any] = {"source_id": part.source_id, "index": part.index}
+                if self._inspect is not None:
+                    began = time.process_time()
+                    self._inspect.apply(part.clips)
+                    note["timings"] = {"scores_s": time.process_time() - began}
+                yield message("segment", uri, note | ({"steps": steps.folder} if steps.folder else {}), pack(part))
+            elif isinstance(part, StoredSegment):
+                yield message("receipt", uri, part.receipt)
+            elif isinstance(part, StepsFinished):
+                yield message("progress", uri, asdict(part))
+            elif isinstance(part, SourceReport):
+                row: dict[str, Any] = part.row | ({} if source.size is None else {"size_bytes": source.size})
+                if row["message"]:  # the user has never seen the temporary copy
+                    row["message"] = row["message"].replace(source.path, uri)
+                return SourceReport(row, part.segments)
+            elif part.steps:
+                yield message("handover", uri, {"steps": part.steps, "source": self._files.share(source, steps)})
         return None
 
     def _pace(self, dataset: str | None) -> Pace:

@@ -12,11 +12,9 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from curation.clips.clean_range import clean_range
-from curation.clips.delivery import Box
 from curation.dataset.segment import Segment
 from curation.scorers.captions.caption_flaws import BAD_ANSWERS
-from curation.scoring.finished_clip import Cropped, FinishedClip
+from curation.scoring.finished_clip import FinishedClip
 
 Kind = Literal["segment", "report", "receipt", "abort", "progress", "handover"]
 
@@ -28,34 +26,13 @@ MESSAGE = pa.schema(
         pa.field("clips", pa.large_binary()),  # Arrow IPC stream of the clips' rows with _MEDIA
     ]
 )
-_FRAMES = pa.schema(
-    [
-        pa.field("pictures", pa.large_list(pa.large_binary())),
-        pa.field("picture_shapes", pa.list_(pa.list_(pa.int32()))),
-        pa.field("small", pa.large_binary()),
-        pa.field("small_shape", pa.list_(pa.int32())),
-        pa.field("small_times_s", pa.list_(pa.float64())),
-    ]
-)
 _NODE_ERRORS = ("internal_error", "scorer_error", "crashed", "out_of_memory", "timeout", "server_unreachable")
 _SERVER_DOWN = ("server_unreachable", "server_refused", "server_timeout", "server_error", "server_busy")
-_CROPPED = "cropped_"
-_MEDIA = pa.schema(
-    [
-        pa.field("data", pa.large_binary()),
-        pa.field("thumbnail", pa.large_binary()),
-        *_FRAMES,
-        pa.field("rough", _FRAMES.field("pictures").type),
-        pa.field("rough_shapes", _FRAMES.field("picture_shapes").type),
-        pa.field("crop", pa.list_(pa.int32())),
-        pa.field("is_trimmed", pa.bool_()),
-        *(field.with_name(_CROPPED + field.name) for field in _FRAMES),
-    ]
-)
+_MEDIA = pa.schema(dict.fromkeys(("data", "thumbnail", "evidence"), pa.large_binary()))
 
 
 class Size(NamedTuple):
-    """Of a segment: the clips that no gate has stopped, and its bytes with the frames that travel along.
+    """Of a segment: the clips that no gate has stopped, and its bytes.
 
     `failure`: an error of one of its scores that the worker's node or GPU could have caused.
     """
@@ -109,21 +86,12 @@ def _blocks(result: pa.Table | Iterable[pa.Table]) -> Iterable[pa.Table]:
 
 def pack(segment: Segment) -> pa.Buffer:
     """The clips of a segment as bytes."""
-    columns: dict[str, Any] = {name: [clip.row.get(name) for clip in segment.clips] for name in segment.schema.names}
-    media: dict[str, Any] = {}
-    # Never a memoryview: `pa.array` does not release one, so every segment would stay in the worker's memory.
-    media["data"] = [bytes(clip.data) for clip in segment.clips]
-    media["thumbnail"] = [bytes(clip.thumbnail) for clip in segment.clips]
-    media |= _packed_frames(segment.clips)
-    media["rough"] = [[image.tobytes() for image in clip.rough] for clip in segment.clips]
-    media["rough_shapes"] = [[image.shape for image in clip.rough] for clip in segment.clips]
-    cropped = [clip.cropped for clip in segment.clips]
-    media["crop"] = [None if each is None else list(each.box) for each in cropped]
-    media["is_trimmed"] = [bool(each and each.trim) for each in cropped]
-    media |= _packed_frames(cropped, _CROPPED)
+    arrays = [pa.array([clip.row.get(field.name) for clip in segment.clips], field.type) for field in segment.schema]
+    for field in _MEDIA:
+        values = (getattr(clip, field.name) for clip in segment.clips)
+        # Never a memoryview: `pa.array` does not release one, so every segment would stay in the worker's memory.
+        arrays.append(pa.array([None if each is None else bytes(each) for each in values], field.type))
     schema = pa.schema([*segment.schema, *_MEDIA], segment.schema.metadata)
-    arrays = [pa.array(columns[field.name], field.type) for field in segment.schema]
-    arrays += [pa.array(media[field.name], field.type) for field in _MEDIA]
     sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, schema) as writer:
         writer.write_batch(pa.record_batch(arrays, schema=schema))
@@ -137,45 +105,9 @@ def unpack(source_id: str, index: int, clips: pa.Buffer) -> Segment:
     rows, table = table.select(range(split)), table.select(range(split, table.num_columns))
     finished = []
     for k, row in enumerate(rows.to_pylist()):
-        data, thumbnail = (memoryview(table[name][k].as_buffer()) for name in ("data", "thumbnail"))
-        clip = FinishedClip(row, data, thumbnail, *_unpacked_frames(table, k))
-        clip.rough = _images(table["rough"][k], table["rough_shapes"][k])
-        if box := table["crop"][k].as_py():
-            trim = clean_range(row) if table["is_trimmed"][k].as_py() else None
-            clip.cropped = Cropped(Box(*box), *_unpacked_frames(table, k, _CROPPED), trim)
-        finished.append(clip)
+        media: Any = (memoryview(column[k].as_buffer()) if column[k].is_valid else None for column in table.columns)
+        finished.append(FinishedClip(row, *media))
     return Segment(source_id, index, finished, rows.schema)
-
-
-def _packed_frames(views: Sequence[FinishedClip | Cropped | None], prefix: str = "") -> dict[str, list[Any]]:
-    """The columns of `_FRAMES`."""
-    frames = [view.frames if view else [] for view in views]
-    small = [view.small if view else None for view in views]
-    columns: dict[str, list[Any]] = {
-        "pictures": [[picture.tobytes() for picture in each] for each in frames],
-        "picture_shapes": [[picture.shape for picture in each] for each in frames],
-        "small": [None if each is None else each[0].tobytes() for each in small],
-        "small_shape": [None if each is None else each[0].shape for each in small],
-        "small_times_s": [None if each is None else each[1] for each in small],
-    }
-    return {prefix + name: values for name, values in columns.items()}
-
-
-def _images(pixels: pa.Scalar, shapes: pa.Scalar) -> list[np.ndarray]:
-    pairs = zip(pixels.values or (), shapes.as_py() or (), strict=True)
-    return [np.frombuffer(image.as_buffer(), np.uint8).reshape(shape) for image, shape in pairs]
-
-
-def _unpacked_frames(
-    table: pa.Table, row: int, prefix: str = ""
-) -> tuple[list[np.ndarray], tuple[np.ndarray, np.ndarray] | None]:
-    """`frames` and `small` of one clip."""
-    cells = {name: table[prefix + name][row] for name in _FRAMES.names}
-    pictures = _images(cells["pictures"], cells["picture_shapes"])
-    if not cells["small"].is_valid:
-        return pictures, None
-    small = np.frombuffer(cells["small"].as_buffer(), np.uint8).reshape(cells["small_shape"].as_py())
-    return pictures, (small, np.array(cells["small_times_s"].as_py()))
 
 
 def server_note(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:

@@ -217,6 +217,7 @@ class Job:
             has_audio=sound is not None,
             copied_s=float(copied * info.time_base),
             scan="progressive" if not info.interlaced else "interlaced" if layout.copied else "deinterlaced",
+            copied=range(layout.copy_start, layout.copy_end),
         )
 
     def _first_missing(self) -> int:

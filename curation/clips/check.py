@@ -1,6 +1,7 @@
 """Reads a finished clip back: are its frames the planned ones, at the planned times, and does it start decodable?"""
 
 import io
+from collections.abc import Mapping
 from typing import NamedTuple
 
 import av
@@ -9,7 +10,6 @@ import numpy as np
 from curation.clips.clip import ClipFailure, ClipSpan, EncodedClip
 from curation.plural import plural
 from curation.video.bitstream.order import OrderCheck, corrected_times
-from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
 from curation.video.timeline import usual_step
 
@@ -78,9 +78,11 @@ _SLACK_S = 1e-3  # bounds are rounded to the source's time base
 _RATE_FACTOR = 3  # phones halve their frame rate in the dark
 
 
-def failure_of(clip: EncodedClip, frames: FilmFrames, min_s: float, max_s: float) -> ClipFailure | None:
-    """Why the clip is unfit, if it is. `frames`: of its source; only those decoded so far tell their size."""
-    span, info, sizes = clip.span, frames.info, frames.decoded_sizes
+def failure_of(
+    clip: EncodedClip, info: VideoInfo, sizes: Mapping[int, tuple[int, int]], min_s: float, max_s: float
+) -> ClipFailure | None:
+    """Why the clip is unfit, if it is. `sizes`: of the frames of its source that shot detection has decoded."""
+    span = clip.span
     seconds = span.seconds(info)
     where = f"{info.path}: the clip at {info.times_s[span.start_frame]:.1f} s"
     if not min_s - _SLACK_S <= seconds <= max_s + _SLACK_S:

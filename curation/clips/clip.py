@@ -66,6 +66,7 @@ class EncodedClip:
     has_audio: bool
     copied_s: float  # footage taken over without re-encoding
     scan: Scan = "progressive"  # interlaced: what moves is combed
+    copied: range = range(0)  # the source's frames whose packets it has
 
 
 @dataclass(frozen=True)

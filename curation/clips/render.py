@@ -27,7 +27,7 @@ from curation.clips.mux import _filtered, encoded_track, write_mp4
 from curation.clips.quantizer import Quantizers
 from curation.clips.sound import Sound, SoundReader
 from curation.errors import CannotDecode
-from curation.video.clip_frames import probed
+from curation.video.clip_file import probed
 from curation.video.color import Color, to_rgb
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo

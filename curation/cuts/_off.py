@@ -1,6 +1,5 @@
 """`cuts.detector: off`, for videos that are cut already: each is one shot."""
 
-from curation.cuts.cascade.detector import every_frame
 from curation.cuts.cut import Cut, Seen, unseen
 from curation.errors import CannotDecode
 from curation.video.frames import FilmFrames
@@ -8,7 +7,7 @@ from curation.video.info import VideoInfo
 
 
 class NoDetector:
-    """Finds no cuts. It still decodes every frame, because the scores and the search for damage share that pass."""
+    """Finds no cuts. It still decodes every frame, to find damage."""
 
     name = "off"
 
@@ -16,7 +15,7 @@ class NoDetector:
         """See `CutDetector`."""
         video = frames or FilmFrames(info)
         decoded = video.decoded_frames
-        for number, _ in every_frame(video, keep_small=frames is not None):
+        for number, _ in video.every():
             seen(number / info.frames)
         if video.decoded_frames == decoded:
             raise CannotDecode("no_frames", f"{info.path}: not one frame could be decoded")

@@ -3,18 +3,20 @@
 A candidate too weak to split a shot is still a reason to prefer other clips.
 """
 
+import math
 from collections.abc import Sequence
 
 from curation.cuts.cascade.detector import LearnedDetector
 from curation.cuts.cut import Cut, CutDetector
-from curation.video.clip_frames import probed
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
 
 
-def continuity(candidates: Sequence[Cut], start_frame: int, end_frame: int) -> float:
-    """Of the frames [start_frame, end_frame) of a video with these candidates."""
-    inside = (each.confidence for each in candidates if start_frame < each.end_frame and each.start_frame < end_frame)
+def continuity(
+    candidates: Sequence[tuple[int, int, float]], start_frame: int = -1, end_frame: float = math.inf
+) -> float:
+    """Of the frames [start_frame, end_frame) of a clip with these `Evidence.candidates`."""
+    inside = (confidence for start, end, confidence in candidates if start_frame < end and start < end_frame)
     return round(1.0 - max(inside, default=0.0), 3)
 
 
@@ -27,13 +29,8 @@ def cuts_and_candidates(
     return detector.detect(info, frames), None
 
 
-def continuity_of_file(data: bytes | memoryview) -> float:
-    """Of a clip's MP4 file, which is decoded for it. Raises CannotDecode."""
-    with probed(data) as info:
-        return continuity(possible_cuts(info), 0, info.frames)
-
-
-def possible_cuts(info: VideoInfo) -> list[Cut]:
-    """Every sign of a transition in a stored clip, which is decoded for it. Raises CannotDecode."""
-    cuts, rejected = LearnedDetector().cuts_and_candidates(info)
-    return cuts + rejected
+def possible_cuts(frames: FilmFrames) -> list[tuple[int, int, float]]:
+    """Return every sign of a transition in a stored clip, which is decoded for it. Raises CannotDecode."""
+    cuts, rejected = LearnedDetector().cuts_and_candidates(frames.info, frames)
+    inside = (cut for cut in cuts + rejected if cut.end_frame > 0 and cut.start_frame < frames.info.frames)
+    return [(cut.start_frame, cut.end_frame, cut.confidence) for cut in inside]

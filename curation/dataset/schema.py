@@ -13,19 +13,23 @@ from typing import Any, get_args
 import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, MANUAL_CROP
-from curation.clips.delivery import DISPLAY_TRANSFORM, DISTINCT_FRAMES, SOURCE_BITS
+from curation.clips.delivery import DISPLAY_TRANSFORM, SOURCE_BITS
 from curation.dataset.entries import MARK
 from curation.fetch.content_credentials import SOURCE_TYPE
 from curation.scorers.built_in import SCORERS
 from curation.scoring.column import Column, Words, all_fields, is_score, stored_words
 from curation.scoring.column import field as _field
 from curation.scoring.plan import columns_of
-from curation.scoring.scorer import STAGES
+from curation.scoring.scorer import INSPECT, STAGES
 from curation.video.scan import Scan
 
 VERSION = 1
 MIN_CLIP = "min_clip_s"
 CONTENT_ID = "source_content_id"  # lists often have a column `video_id` or `content_id` of their own
+MEMBERS = {"media": "mp4", "thumbnail": "jpg", "evidence": "evidence"}
+"""What a clip has in its tar, with the suffix of each."""
+OFFSETS, SIZES = (tuple(f"{member}_{what}" for member in MEMBERS) for what in ("offset", "size"))
+POINTERS = ("media_file", *OFFSETS, *SIZES)
 
 
 Score = Column
@@ -118,12 +122,13 @@ CLIPS: pa.Schema = _table(
         _field("shot", pa.int32(), "shot of the source, counted from 0"),
         _field("copied_s", pa.float64(), "footage copied without re-encoding", "s"),
         _field(SOURCE_BITS, pa.float64(), "mean of the source's video; doubled for H.265, VP9 and AV1", "bit"),
-        _field(DISTINCT_FRAMES, pa.string(), "where frames repeat, a hex number: bit n is set if frame n is delivered"),
         _field("media_file", pa.string(), "tar under media/ that holds the clip"),
         _field("media_offset", pa.int64(), "first byte of the mp4 in the tar", "B"),
         _field("media_size", pa.int64(), "bytes of the mp4", "B"),
         _field("thumbnail_offset", pa.int64(), "first byte of the JPEG thumbnail in the tar", "B"),
         _field("thumbnail_size", pa.int64(), "bytes of the thumbnail", "B"),
+        _field("evidence_offset", pa.int64(), "first byte in the tar of what only the whole video shows", "B"),
+        _field("evidence_size", pa.int64(), "bytes of that record; null before 0.13", "B"),
         *(_field(name, pa.float64(), "edge of a manual crop; null in the files", "fraction") for name in MANUAL_CROP),
         _field(CORRECTION, pa.string(), "a corrected clip's frames and stale scores, as JSON; null in the files"),
         _field("gate", pa.string(), "the gate that stopped the clip before the later stages, if any"),
@@ -175,11 +180,11 @@ SOURCES: pa.Schema = _table(
         _field("probe_s", pa.float64(), "CPU time of fetching and probing", "s"),
         _field("cuts_s", pa.float64(), "CPU time of shot detection", "s"),
         _field("clips_s", pa.float64(), "CPU time of clipping", "s"),
-        _field("scores_s", pa.float64(), "CPU time of the frame scores", "s"),
+        _field("scores_s", pa.float64(), "CPU time of the stage inspect", "s"),
         _field("flow_s", pa.float64(), "CPU time of learned flow; null where it was off", "s"),
         _field("images_s", pa.float64(), "CPU time of the image models; null where they were off", "s"),
         _field("captions_s", pa.float64(), "CPU time of captions; null where they were off", "s"),
-        _field("text_s", pa.float64(), "CPU time of text detection; null where it was off", "s"),
+        _field("text_s", pa.float64(), "CPU time of text detection, where it has a stage of its own", "s"),
         _field("speech_s", pa.float64(), "CPU time of speech detection and transcripts; null where they were off", "s"),
         _field("scorers_s", pa.float64(), "CPU time of users' scorers; null without any", "s"),
         _field("by_scorer_s", pa.string(), "the same by scorer, as a JSON object", "s"),
@@ -197,6 +202,8 @@ _CUSTOM = "scorer:"
 
 def clock_of(stage: str) -> str:
     """The name under which a stage reports: a built-in stage has a column, the others share `by_scorer_s`."""
+    if stage == INSPECT:
+        return "scores_s"
     return f"{stage}_s" if stage in STAGES else _CUSTOM + stage
 
 

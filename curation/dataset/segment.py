@@ -1,6 +1,6 @@
 """A segment: some consecutive finished clips of one source, the unit that is stored at once.
 
-A segment becomes two files: `media/part-<source_id>-<k>.tar` with the clips' bytes and thumbnails, and
+A segment becomes two files: `media/part-<source_id>-<k>.tar` with the clips' bytes, thumbnails and evidence, and
 `clips/part-<source_id>-<k>.parquet` with their rows. Both depend on nothing but the source's content and the job's
 settings (names, order, timestamps in the tar are all fixed), so writing a segment again writes the same bytes.
 """
@@ -15,7 +15,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CLIPS, MEMBERS
 from curation.scoring.finished_clip import FinishedClip
 from curation.storage.storage import Storage
 from curation.storage.tars import TarWriter
@@ -102,10 +102,10 @@ def media_file(name: str, clips: Iterable[FinishedClip]) -> tuple[memoryview, li
     with TarWriter(buffer) as tar:
         for clip in clips:
             row = dict(clip.row, media_file=name)
-            row |= {"media_offset": tar.add(f"{row['clip_id']}.mp4", clip.data), "media_size": len(clip.data)}
-            if len(clip.thumbnail):
-                row["thumbnail_offset"] = tar.add(f"{row['clip_id']}.jpg", clip.thumbnail)
-                row["thumbnail_size"] = len(clip.thumbnail)
+            for (member, suffix), data in zip(MEMBERS.items(), (clip.data, clip.thumbnail, clip.evidence), strict=True):
+                if data or member == "media":
+                    row[f"{member}_offset"] = tar.add(f"{row['clip_id']}.{suffix}", data or b"")
+                    row[f"{member}_size"] = len(data or b"")
             rows.append(row)
     return buffer.getbuffer(), rows
 

@@ -8,17 +8,16 @@ One worker runs all steps of a video, unless the driver has said that workers ar
 
 import functools
 import hashlib
+import io
 import json
-import shutil
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import asdict
-from itertools import islice
+from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
+from zipfile import BadZipFile
 
 import numpy as np
-import pyarrow as pa
 from pydantic import TypeAdapter, ValidationError
 
 from curation.storage.storage import Storage
@@ -26,30 +25,18 @@ from curation.storage.storage import Storage
 FOLDER = ".steps"
 _IDLE = f"{FOLDER}/idle"
 
-Arrays = dict[str, dict[int, Any]]
-"""Arrays or bytes, by kind and frame number."""
-_ARRAYS = pa.schema(
-    {
-        "kind": pa.string(),
-        "number": pa.int64(),
-        "dtype": pa.string(),
-        "shape": pa.list_(pa.int64()),
-        "data": pa.binary(),
-    }
-)
-_ARRAYS_AT_ONCE = 16  # small batches reuse their memory; a whole range's would be mapped anew, which takes longer
-_SPARE_BYTES = 10 << 30  # of a disk, which are left to the clips
+Arrays = dict[str, np.ndarray]
 
 
 class CannotSave(Exception):
     """The dataset cannot be read or written, which is no fault of the video."""
 
 
-class Handover(Exception):
+@dataclass(frozen=True)
+class Handover:
     """The worker stops here. `steps` are for any worker to run, in any order."""
 
-    def __init__(self, steps: Sequence[str] = ()) -> None:
-        self.steps = list(steps)
+    steps: Sequence[str] = ()
 
 
 class Steps:
@@ -68,7 +55,7 @@ class Steps:
         self.only: str | None = None
         self.handed_over: Sequence[str] = ()
         self._results: dict[str, Any] = {}
-        self._held: dict[str, Arrays] = {}
+        self._arrays: dict[str, Arrays] = {}
 
     def open(self, *key: object) -> None:
         """Use the results that were saved under this key. A video's first worker deletes those of other keys."""
@@ -80,16 +67,12 @@ class Steps:
                 if f"{self._root}/{name}" != self.folder:
                     self.storage.remove_tree(f"{self._root}/{name}")
 
-    def to_run(self, missing: Sequence[str]) -> Iterator[str]:
-        """Those of the missing steps that this worker runs. Raises Handover if others are left."""
-        if self.only is not None and missing:
-            if self.only in missing:
-                yield self.only
-            raise Handover
-        for done, name in enumerate(missing):
-            if len(missing) - done > 1 and name not in self.handed_over and self._others_are_idle():
-                raise Handover(missing[done:])
-            yield name
+    def hands_over(self, missing: Sequence[str]) -> bool:
+        """Whether other workers are to run these steps."""
+        if self.storage is None or self.only is not None or len(missing) < 2 or missing[0] in self.handed_over:
+            return False
+        with saving():
+            return self.storage.exists(_IDLE)
 
     def save(self, name: str, result: Any) -> None:
         """`result`: a dataclass."""
@@ -104,38 +87,18 @@ class Steps:
                 self._results[name] = TypeAdapter(kind).validate_json(data)
         return self._results.get(name)
 
-    def hold(self, name: str, arrays: Arrays) -> None:
-        """Keep arrays in memory until they are saved or released."""
-        self._held[name] = arrays
-
-    def release(self, name: str) -> None:
-        self._held.pop(name, None)
-
-    def save_held(self) -> None:
-        """Before a handover: the next step may run on another worker."""
-        for name in list(self._held):
-            with suppress(CannotSave):  # they can be decoded again
-                self.save_arrays(name, self._held.pop(name))
-
-    def spill(self, name: str, arrays: Arrays) -> None:
-        """Save arrays that memory cannot hold, unless there is no storage or little space. They can be made again."""
-        with suppress(CannotSave), saving():
-            if self.storage is not None and _has_spare_space(self.storage):
-                self.save_arrays(name, arrays)
-
     def save_arrays(self, name: str, arrays: Arrays) -> None:
-        if self.storage is None:
-            self.hold(name, arrays)
-        else:
-            with saving(), self.storage.new_file(f"{self.folder}/{name}.arrow") as file:
-                _pack(arrays, file)
+        self._arrays[name] = arrays
+        if self.storage is not None:
+            np.savez(file := io.BytesIO(), allow_pickle=False, **arrays)
+            self._write(f"{name}.npz", file.getvalue())
 
     def load_arrays(self, name: str) -> Arrays | None:
-        """Held or saved ones; None if they are missing or damaged."""
-        if name not in self._held and (data := self._read(f"{name}.arrow")):
-            with suppress(pa.ArrowException, OSError):
-                return _unpacked(data)
-        return self._held.get(name)
+        """None if they are missing or damaged."""
+        if name not in self._arrays and (data := self._read(f"{name}.npz")):
+            with suppress(BadZipFile, ValueError, EOFError):
+                self._arrays[name] = dict(np.load(io.BytesIO(data)))
+        return self._arrays.get(name)
 
     def restore_segments(self, segments: Sequence[str]) -> list[dict[str, Any]] | None:
         """The receipts of these segments; None unless all of them are stored.
@@ -152,10 +115,6 @@ class Steps:
                 self.storage.write(f"clips/{name}.parquet", rows)
             receipts.append(json.loads(receipt))
         return receipts
-
-    def _others_are_idle(self) -> bool:
-        with saving():
-            return self.storage is not None and self.storage.exists(_IDLE)
 
     def _read(self, name: str) -> bytes | None:
         with saving(), suppress(FileNotFoundError):
@@ -200,10 +159,6 @@ def discard_steps(storage: Storage, uris: Iterable[str] | None = None) -> None:
             storage.remove_tree(f"{FOLDER}/{name}")
 
 
-def _has_spare_space(storage: Storage) -> bool:
-    return not storage.is_local or shutil.disk_usage(storage.path()).free > _SPARE_BYTES
-
-
 @functools.cache
 def _code_version() -> str:
     """A hash of this package's code and networks: an upgrade may cut otherwise under the same version number."""
@@ -213,24 +168,3 @@ def _code_version() -> str:
 
 def _digest(text: str) -> str:
     return hashlib.blake2b(text.encode(errors="surrogateescape"), digest_size=16).hexdigest()
-
-
-def _pack(arrays: Arrays, file: IO[bytes]) -> None:
-    rows = (
-        {"kind": kind, "number": number, "data": each}
-        if isinstance(each, bytes)
-        else {"kind": kind, "number": number, "dtype": each.dtype.str, "shape": each.shape, "data": each.tobytes()}
-        for kind, some in arrays.items()
-        for number, each in some.items()
-    )
-    with pa.ipc.new_file(file, _ARRAYS) as writer:
-        while some := list(islice(rows, _ARRAYS_AT_ONCE)):
-            writer.write_batch(pa.RecordBatch.from_pylist(some, _ARRAYS))
-
-
-def _unpacked(data: bytes) -> Arrays:
-    arrays: Arrays = {}
-    for row in pa.ipc.open_file(data).read_all().to_pylist():
-        each = np.frombuffer(row["data"], row["dtype"]).reshape(row["shape"]) if row["dtype"] else row["data"]
-        arrays.setdefault(row["kind"], {})[row["number"]] = each
-    return arrays

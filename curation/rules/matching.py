@@ -65,8 +65,6 @@ def breaks(rule: Rule, row: Mapping[str, Any]) -> bool:
 
 
 def apply_gates(clip: FinishedClip, gates: Sequence[Rule]) -> None:
-    """Record the first gate that the clip breaks, and free its frames. A missing value breaks none."""
+    """Record the first gate that the clip breaks. A missing value breaks none."""
     row = clip.row | {"media_size": len(clip.data)}
     clip.row["gate"] = row.get("gate") or next((gate.score for gate in gates if breaks(gate, row)), None)
-    if clip.row["gate"]:
-        clip.keep_frames(key_frames=False, small_frames=False)

@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 
 from curation.scoring.prefetch import PreparesInput
-from curation.scoring.scorer import KEY_FRAMES, ClipInput, Context, Scorer
+from curation.scoring.scorer import INSPECT, KEY_FRAMES, ClipInput, Context, Scorer
 
 
 class BuiltIn(Scorer, PreparesInput):
@@ -14,6 +14,13 @@ class BuiltIn(Scorer, PreparesInput):
 
     batch = 64
     timeout_s = None
+
+
+class Inspection(BuiltIn):
+    """A scorer of the stage `inspect`. It reads `ClipInput.decoded`, whose one decode the stage's scorers share."""
+
+    stage = INSPECT
+    needs_luma = True
 
 
 class FrameModel(BuiltIn):

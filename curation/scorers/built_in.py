@@ -1,5 +1,7 @@
 """The list of the built-in scorers."""
 
+import copy
+
 from curation.scorers.aesthetic import Aesthetic
 from curation.scorers.audio.scorer import Levels
 from curation.scorers.captions.scorer import Captions
@@ -50,16 +52,26 @@ SCORERS = recording_crops(
 )
 """By stage, and each after those whose columns it reads. Pages and tables list their scores in this order.
 
-It is also the order in which they run, except that in the source stage those that see the crop wait until it is found.
+It is also the order in which they run, except that in `inspect` those that see the crop wait until it is found.
 """
 
 
-def built_in_scorers(*, paper_motion: bool, ocr: bool = True) -> list[Scorer]:
-    """Return `SCORERS`.
+def built_in_scorers(
+    *, paper_motion: bool, ocr: bool = True, header_crop_limit: float | None = None, text_stage: str = "text"
+) -> list[Scorer]:
+    """Return `SCORERS`, set up for a job.
 
     Args:
         paper_motion: measure `motion.coarse` by the paper's method.
-        ocr: the search for overlays may use it.
+        ocr, header_crop_limit: see `Overlays`.
+        text_stage: `inspect` lets text detection share that stage's decode.
     """
-    scorers = [each.as_paper() if paper_motion and isinstance(each, Motion) else each for each in SCORERS]
-    return [Overlays(ocr=False) if not ocr and isinstance(each, Overlays) else each for each in scorers]
+    scorers = list(map(copy.copy, SCORERS))
+    for place, scorer in enumerate(scorers):
+        if isinstance(scorer, Motion) and paper_motion:
+            scorers[place] = scorer.as_paper()
+        elif isinstance(scorer, Overlays):
+            scorers[place] = Overlays(ocr=ocr, header_crop_limit=header_crop_limit)
+        elif isinstance(scorer, Text):
+            scorer.stage = text_stage
+    return scorers

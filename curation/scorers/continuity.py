@@ -5,12 +5,11 @@ from collections.abc import Sequence
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words
-from curation.scoring.scorer import SOURCE, ClipInput
+from curation.scoring.scorer import INSPECT, ClipInput
 
 
 class Continuity(BuiltIn):
-    stage = SOURCE
-    batch = 1
+    stage = INSPECT
     version = 6
     columns = (
         Column(
@@ -24,13 +23,17 @@ class Continuity(BuiltIn):
     )
 
     def score(self, clips: Sequence[ClipInput]) -> list[float]:
-        from curation.cuts.continuity import continuity_of_file
+        return [self._score(clip) for clip in clips]
 
-        known = [clip.source.get("continuity") for clip in clips]
+    def _score(self, clip: ClipInput) -> float:
+        from curation.cuts.continuity import continuity, possible_cuts
+        from curation.video.clip_file import probed
+        from curation.video.frames import FilmFrames
+
+        if clip.source.candidates is not None:
+            return continuity(clip.source.candidates)
         try:
-            return [
-                continuity_of_file(clip.data) if value is None else value
-                for clip, value in zip(clips, known, strict=True)
-            ]
+            with probed(clip.data) as info:
+                return continuity(possible_cuts(FilmFrames(info)))
         except CannotDecode as error:
             raise CannotScore(error.reason, str(error)) from error

@@ -25,7 +25,7 @@ import cloudpickle
 from curation.errors import CannotScore
 from curation.scoring.column import TYPES, Column, Kind, Words
 from curation.scoring.plan import inputs_of, recording_crops
-from curation.scoring.scorer import KEY_FRAMES, SOURCE, Audio, ClipInput, Context, Frames, Scorer
+from curation.scoring.scorer import INSPECT, KEY_FRAMES, Audio, ClipInput, Context, Frames, Scorer
 
 # ----------------------------------------------------------------------------------------------------------------------
 # `@scorer`: a function of one clip as a scorer.
@@ -196,7 +196,7 @@ class Packed(Scorer):
         self.columns = [each.needing(inputs_of(scorer, each)).storing_words() for each in scorer.columns]
         recording_crops(self)
         self.weights = [Path(path).expanduser().absolute() for path in scorer.weights]
-        self.stage = None if scorer.stage == SOURCE else scorer.stage
+        self.stage = None if scorer.stage in ("source", INSPECT) else scorer.stage
         self.loads_model = type(scorer).setup is not Scorer.setup
         self._name, self._models = scorer.name, {each.name: scorer.model(each) for each in scorer.columns}
         self._folder = _import_root(sys.modules.get(scorer.__module__))

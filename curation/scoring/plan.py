@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from curation.scoring.column import Column
-from curation.scoring.scorer import SOURCE, Frames, Scorer, covers, follows_crop
+from curation.scoring.scorer import INSPECT, Frames, Scorer, follows_crop
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import Choice, name_of
 from curation.weights.remote import LocalWeights
@@ -18,6 +18,8 @@ class Task:
     scorer: Scorer
     columns: tuple[Column, ...]
     all_choices: Mapping[str, Choice]
+    in_reader: bool = False
+    """It runs in the process that cuts or fetches the clips, and not in a pool of its stage."""
 
     @property
     def stage(self) -> str:
@@ -70,7 +72,7 @@ def plan(
         if scorer.only_with_role not in (None, *choices):
             continue
         columns = []
-        for column in scorer.columns if motion or scorer.stage != SOURCE else ():
+        for column in scorer.columns if motion or scorer.stage != INSPECT else ():
             if replaced.get(column.column, column) is not column:  # a user's scorer gives it
                 continue
             if column.role in (None, *choices) and (not column.made_of or on.intersection(column.made_of)):
@@ -87,7 +89,7 @@ def _ordered(built_in: Sequence[Scorer], custom: Sequence[Scorer]) -> list[Score
     for scorer in in_order(sorted(custom, key=lambda each: each.expensive)):
         needed = {name for column in scorer.columns for name in inputs_of(scorer, column)}
         before = [each for each in scorers if scorer.expensive or needed & _names(each.columns)]
-        stages = {SOURCE, scorer.stage, *(each.stage for each in before)} - {None}
+        stages = {INSPECT, scorer.stage, *(each.stage for each in before)} - {None}
         place = max(k for k, each in enumerate(scorers) if each in before or each.stage in stages) + 1
         while not scorer.stage and place < len(scorers) and scorers[place] in custom and not scorers[place].expensive:
             place += 1  # otherwise in the order given
@@ -121,17 +123,12 @@ def expensive_columns(tasks: Iterable[Task]) -> set[str]:
 
 
 def by_stage(tasks: Iterable[Task]) -> dict[str, list[Task]]:
-    """The stages after the source, in order."""
+    """The stages after the reader, in order."""
     stages: dict[str, list[Task]] = {}
     for task in tasks:
-        if task.stage != SOURCE:
+        if not task.in_reader:
             stages[task.stage] = [*stages.pop(task.stage, []), task]  # where its last task is: all inputs are there
     return stages
-
-
-def uses(tasks: Iterable[Task], shared: Frames) -> bool:
-    """Whether these frames of the shared decode must travel with the clips."""
-    return any(covers(shared, task.frames) for task in tasks if task.stage != SOURCE)
 
 
 # ----------------------------------------------------------------------------------------------------------------------

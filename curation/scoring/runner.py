@@ -3,33 +3,25 @@
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice
+from itertools import batched, islice
 from typing import Any
 
 import numpy as np
-from numpy.typing import NDArray
 
 from curation.clips.clean_range import CleanRange
+from curation.clips.delivery import Box, plan_delivery
+from curation.clips.evidence import read_evidence
 from curation.errors import NO_AUDIO, CannotDecode, CannotScore
 from curation.scoring.column import SCORED_ON
-from curation.scoring.finished_clip import Cropped, FinishedClip
+from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.loaded import load
 from curation.scoring.plan import Task
 from curation.scoring.prefetch import Prefetch, PreparesInput
-from curation.scoring.scorer import (
-    KEY_FRAMES,
-    SMALL_FRAMES,
-    Audio,
-    ClipInput,
-    Context,
-    Frames,
-    LumaFrames,
-    Scorer,
-    covers,
-    follows_crop,
-)
+from curation.scoring.scorer import Audio, ClipInput, Context, Frames, Scorer, follows_crop
 from curation.video.audio import clip_audio
-from curation.video.clip_frames import reduced, sample_luma
+
+_INSPECTED_AT_ONCE = 8  # the frames of a clip of 20 s take up to 20 MB
+_NO_FRAMES = np.zeros((0, 0, 0, 3), np.uint8)
 
 
 @dataclass
@@ -45,6 +37,7 @@ class Runner:
         frames: those that it gets with the job's models; None for the ones that it declares.
         prepare: work on a clip's input that `prefetch` takes off `score`.
         prefetch: prepares the next batch while one is scored.
+        crop_limit: of the decision whose crops and trims the scorer sees, as for `plan_delivery`.
     """
 
     scorer: Scorer
@@ -56,6 +49,7 @@ class Runner:
     frames: Frames | None = None
     prepare: Callable[[ClipInput], ClipInput] | None = None
     prefetch: Prefetch | None = None
+    crop_limit: float | None = None
 
     @property
     def sees_crop(self) -> bool:
@@ -103,10 +97,25 @@ class Runner:
 
     def _input(self, clip: FinishedClip) -> ClipInput:
         """Raises CannotDecode."""
-        wanted = self.frames or self.scorer.frames
-        given = clip_input(clip, wanted, needs_luma=self.scorer.needs_luma, threads=self.threads)
+        luma = clip.frames.decode() if self.scorer.needs_luma else None
+        given = ClipInput(
+            _NO_FRAMES, np.zeros(0), clip.data, dict(clip.row), luma, read_evidence(clip.evidence), decoded=clip.frames
+        )
+        if wanted := self.frames or self.scorer.frames:
+            if not wanted.whole:
+                box, trim = self._delivered_part(clip)
+                given = replace(given, crop=box, trim=trim)
+            frames, times = given.sample(wanted, self.threads)
+            given = replace(given, frames=frames, times=times)
         given = with_audio(given, self.scorer.audio)
         return self.prepare(given) if self.prepare and self.prefetch else given
+
+    def _delivered_part(self, clip: FinishedClip) -> tuple[Box | None, CleanRange | None]:
+        """Return a clip's rectangle and range; neither if all of it is delivered."""
+        if self.crop_limit is None:
+            return None, None
+        delivery = plan_delivery(clip.row, self.crop_limit)
+        return (delivery.box, delivery.trim) if delivery.is_cropped or delivery.trim else (None, None)
 
     def _current_input(self, clip: FinishedClip) -> ClipInput:
         if self.prefetch is None:
@@ -129,14 +138,16 @@ class Runner:
 
     def _write(self, clip: FinishedClip, columns: Mapping[str, Any]) -> None:
         clip.row |= {f"{column}_model": model for column, model in self.models.items()} | dict(columns)
-        for column in self.scorer.columns:
-            if column.scored_on and column.column in self.models:
-                clip.row[column.scored_on] = self._crop_seen(clip)
+        fields = [each.scored_on for each in self.scorer.columns if each.scored_on and each.column in self.models]
+        if fields:
+            clip.row |= dict.fromkeys(fields, self._crop_seen(clip))
 
     def _crop_seen(self, clip: FinishedClip) -> str | None:
         """A scorer without frames has seen what the columns that it reads have."""
         if follows_crop(self.scorer.frames):
-            return clip.cropped.scored_on if clip.cropped else None
+            box, trim = self._delivered_part(clip)
+            edges = (trim.start, trim.end) if trim else ()
+            return ",".join(map(str, (*box, *edges))) if box else None
         return next(filter(None, (clip.row.get(name + SCORED_ON) for name in self.scorer.needs)), None)
 
 
@@ -145,31 +156,22 @@ def in_this_process(task: Task, context: Context, models: dict[str, Any]) -> Run
     loaded = load(task, context, models)
     scorer = loaded.scorer
     prepare = scorer.prepare_input if isinstance(scorer, PreparesInput) else None
-    names = task.models()
-    return Runner(scorer, loaded.score, loaded.row_of, names, context.threads, scorer.take_usage, task.frames, prepare)
+    names, frames = task.models(), scorer.frames_with_models(task.choices)
+    return Runner(scorer, loaded.score, loaded.row_of, names, context.threads, scorer.take_usage, frames, prepare)
+
+
+def inspect(clips: Sequence[FinishedClip], runners: Sequence[Runner], before_batch: Callable[[], None]) -> None:
+    """Run the scorers of the stage `inspect` on a few clips at a time, each of which is decoded once for all."""
+    for some in batched(clips, _INSPECTED_AT_ONCE, strict=False):
+        for runner in sorted(runners, key=lambda runner: runner.sees_crop):  # the others find it
+            runner.run(some, before_batch)
+        for clip in some:
+            clip.add_thumbnail()
+            clip.free_frames()
 
 
 def _reason(error: Exception) -> str:
     return error.reason if isinstance(error, CannotScore) else f"internal_error: {type(error).__name__}: {error}"
-
-
-# ----------------------------------------------------------------------------------------------------------------------
-# What a scorer gets of a clip: frames from the shared decode where they do, all else decoded from the clip's file.
-
-TimedFrames = tuple[NDArray[np.uint8], NDArray[np.float64]]
-
-
-def clip_input(clip: FinishedClip, wanted: Frames | None, *, needs_luma: bool = False, threads: int = 1) -> ClipInput:
-    """Raises CannotDecode."""
-    luma = (clip.luma or LumaFrames(*sample_luma(clip.data))) if needs_luma else None
-    given = ClipInput(np.zeros((0, 0, 0, 3), np.uint8), np.zeros(0), clip.data, dict(clip.row), luma, clip.source)
-    if wanted is None:
-        return given
-    cropped = None if wanted.whole else clip.cropped
-    if cropped:
-        given = replace(given, crop=cropped.box, trim=cropped.trim)
-    frames, times = _shared_frames(cropped or clip, clip.row, wanted) or given.sample(wanted, threads)
-    return replace(given, frames=frames, times=times)
 
 
 def with_audio(given: ClipInput, wanted: Audio | None) -> ClipInput:
@@ -180,30 +182,3 @@ def with_audio(given: ClipInput, wanted: Audio | None) -> ClipInput:
         raise CannotDecode(NO_AUDIO, "the clip has no audio track")
     samples = clip_audio(given.data, wanted.sample_rate, wanted.mono)
     return replace(given, audio=samples.values, sample_rate=samples.rate, channel_layout=samples.layout)
-
-
-def _shared_frames(view: FinishedClip | Cropped, row: Mapping[str, Any], wanted: Frames) -> TimedFrames | None:
-    """None if the frames that travel with the clip are not the wanted ones."""
-    if covers(KEY_FRAMES, wanted):
-        # Rough frames come first also where exact ones are at hand, or a score would depend on the other scorers.
-        rough = view.rough if isinstance(view, FinishedClip) and not wanted.exact else []
-        if key_frames := rough or view.frames:
-            whole = CleanRange(0, row.get("frames") or 1, 0.0, row.get("duration_s", 0.0))
-            shown = (view.trim if isinstance(view, Cropped) else None) or whole
-            last_s = shown.end_s - shown.duration_s / shown.span.frames
-            return _reduced(key_frames, wanted.short_side), np.linspace(shown.start_s, last_s, len(key_frames))
-        if isinstance(view, FinishedClip):
-            raise CannotDecode("no_frames", "no frame was decoded")
-    if covers(SMALL_FRAMES, wanted) and view.small is not None:
-        frames, times = view.small
-        if not len(frames):
-            return frames, times
-        sides = view.box.size if isinstance(view, Cropped) else (row.get("width"), row.get("height"))
-        expected = min(wanted.short_side, *(side or wanted.short_side for side in sides))
-        if min(frames.shape[1:3]) >= expected - 1:  # sizes are even
-            return _reduced(frames, wanted.short_side), times
-    return None
-
-
-def _reduced(frames: Iterable[NDArray[np.uint8]], short_side: int) -> NDArray[np.uint8]:
-    return np.stack([reduced(frame, short_side) for frame in frames])

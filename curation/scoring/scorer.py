@@ -5,21 +5,23 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.clips.evidence import Evidence
 from curation.scoring.column import Column
 
 if TYPE_CHECKING:
     from curation.clips.clean_range import CleanRange
     from curation.clips.delivery import Box
+    from curation.clips.frames import ClipFrames
     from curation.weights.registry import Choice
 
-SOURCE = "source"
-"""The stage that decodes the source video. Its scorers are on unless `scores.motion` is off."""
-STAGES = (SOURCE, "text", "speech", "flow", "captions", "images")
+INSPECT = "inspect"
+"""The stage that decodes all of a clip, and finds its crop and its trim. It is on unless `scores.motion` is off."""
+STAGES = (INSPECT, "text", "speech", "flow", "captions", "images")
 """The built-in stages, in order. `images` follows `captions` so that CLIP is loaded once, for frames and captions."""
 
 
@@ -27,13 +29,10 @@ STAGES = (SOURCE, "text", "speech", "flow", "captions", "images")
 class Frames:
     """The frames that a scorer looks at. Where the job's decision crops or trims a clip, they show what is left.
 
-    `Frames()` and `Frames(fps=2, short_side=128)`, or smaller, come from the decode that the job does anyway.
-    Anything else decodes the clip again.
-
     Attributes:
         fps: frames per second; None for the first, middle and last frame.
         short_side: in pixels, at most. Frames are never enlarged.
-        exact: False for grey frames up to half a second from the first, middle and last one, which saves a decode.
+        exact: False for the first, middle and last of the gray frames in `ClipInput.luma`.
         whole: the whole stored clip, also of one that is cropped or trimmed.
     """
 
@@ -48,12 +47,6 @@ class Frames:
 
 
 KEY_FRAMES, SMALL_FRAMES = Frames(), Frames(fps=2.0, short_side=128)
-"""The frames of the shared decode, which travel with a clip."""
-
-
-def covers(shared: Frames, wanted: Frames | None) -> bool:
-    """Whether the wanted frames can be made from the shared ones."""
-    return wanted is not None and wanted.fps == shared.fps and wanted.short_side <= shared.short_side
 
 
 @dataclass(frozen=True)
@@ -73,18 +66,6 @@ class Audio:
             raise ValueError(f"{self}: sample_rate must be a whole number above 0")
 
 
-class LumaFrames(NamedTuple):
-    """A clip's whole frames in grey: (N, H, W), upright, full range. H and W are rounded, so pixels are not square.
-
-    Attributes:
-        frames: at 2 fps, with the area of 512x288 pixels whatever the clip's size.
-        run: consecutive frames, at a quarter of that width and height.
-    """
-
-    frames: NDArray[np.uint8]
-    run: NDArray[np.uint8]
-
-
 def follows_crop(wanted: Frames | None) -> bool:
     """Whether these frames depend on the clip's crop."""
     return wanted is not None and not wanted.whole
@@ -101,39 +82,44 @@ class ClipInput:
         row: the clip's columns so far, by their names in Parquet. A missing value is None or absent.
         luma: for a scorer with `needs_luma`, uncropped grey frames: `luma.frames` at 2 fps with about 512x288 pixels,
             and the consecutive `luma.run` at a quarter of that size.
-        source: what the built-in scorers of the source stage share, such as the clip's `continuity`. For custom
-            scorers, which run later, it is empty.
+        source: what only the whole video shows, such as its bars and the possible cuts inside the clip.
         crop: the part of the stored frame that `frames` show, as (left, top, width, height); None for all of it.
         audio: (channels, samples) from the clip's start, with full scale at 1; empty if the scorer asks for none.
         sample_rate: of `audio`, in Hz.
         channel_layout: FFmpeg's name for the channels of `audio`, such as `stereo` or `5.1`.
         trim: the part of the clip that `frames` are from; None for all of it.
         sampled: answers of `sample` that were decoded ahead.
+        decoded: gives all these frames from `data`. The scorers of a stage share it, and so share one decode.
     """
 
     frames: NDArray[np.uint8]
     times: NDArray[np.float64]
     data: bytes | memoryview
     row: Mapping[str, Any]
-    luma: LumaFrames | None = field(default=None, repr=False)
-    source: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    luma: ClipFrames | None = field(default=None, repr=False)
+    source: Evidence = field(default_factory=Evidence, repr=False)
     crop: Box | None = None
     audio: NDArray[np.float32] = field(default_factory=lambda: np.zeros((0, 0), np.float32), repr=False)
     sample_rate: int = 0
     channel_layout: str = ""
     trim: CleanRange | None = None
     sampled: Mapping[Frames, tuple[NDArray[np.uint8], NDArray[np.float64]]] = field(default_factory=dict, repr=False)
+    decoded: ClipFrames = field(default=None, repr=False, kw_only=True)  # type: ignore[assignment]
+
+    def __post_init__(self) -> None:
+        if self.decoded is None:
+            from curation.clips.frames import ClipFrames  # decoders, which a declaration does not need
+
+            object.__setattr__(self, "decoded", ClipFrames(self.data, self.row.get("start_s") or 0.0))
 
     def sample(self, wanted: Frames, threads: int = 1) -> tuple[NDArray[np.uint8], NDArray[np.float64]]:
         """Decode other frames than the declared ones; returns them and their times. Raises CannotDecode."""
-        from curation.video.clip_frames import sample_clip, sample_part  # decoders, which a declaration does not need
-
         if wanted in self.sampled:
             return self.sampled[wanted]
-        if self.crop is None or wanted.whole:
-            return sample_clip(self.data, wanted.fps, wanted.short_side, threads=threads)
-        span = slice(self.trim.start, self.trim.end) if self.trim else None
-        return sample_part(self.data, wanted.fps, wanted.short_side, self.crop.cut, span=span, threads=threads)
+        box, trim = (None, None) if wanted.whole else (self.crop, self.trim)
+        if not wanted.exact and wanted.fps is None and box is None:
+            return self.decoded.rough_key_frames(wanted.short_side)
+        return self.decoded.rgb(wanted.fps, wanted.short_side, box, trim, threads)
 
     def cropped_data(self) -> bytes:
         """The MP4 of what `frames` show. A crop costs an encode. Raises CannotDecode."""
@@ -175,7 +161,7 @@ class Scorer:
     audio: Audio | None = None
     """What `ClipInput.audio` holds."""
     needs_luma: bool = False
-    """It reads `ClipInput.luma`. After the source stage, that costs a decode."""
+    """It reads `ClipInput.luma`, for which every frame of the clip is decoded."""
     needs: Sequence[str] = ()
     """Columns that it reads from `ClipInput.row`. It runs after their scorers, and again when they do."""
     version: str | int = 1
@@ -217,7 +203,7 @@ class Scorer:
         raise TypeError(f"{type(self).__name__} has no method score(self, clips)")
 
     def frames_with_models(self, choices: Mapping[str, Choice]) -> Frames | None:
-        """`frames` in a job with these models, by role. The job asks before it loads them, to plan its decode."""
+        """`frames` in a job with these models, by role."""
         return self.frames
 
     def load_role(self, choice: Choice, context: Context) -> Any:

@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 from curation.clips.clip import ClipFailure, EncodedClip, Mode
 from curation.clips.delivery import DISPLAY_TRANSFORM, SOURCE_BITS
 from curation.clips.mp4 import has_display_transform
@@ -155,7 +157,7 @@ def _clip_row(uri: str, info: VideoInfo, source: str, mode: Mode, clip: EncodedC
         "duration_s": span.seconds(info),
         "start_frame": span.start_frame,
         "frames": clip.frames,
-        "rate_fps": clip.rate_fps,
+        "rate_fps": float(np.float32(clip.rate_fps)),  # as it is stored, for the scorers in this process
         "width": clip.width,
         "height": clip.height,
         "codec": clip.codec,

@@ -1,8 +1,8 @@
-"""One source, from its file to finished clips: identity, probe, cuts, plan, clips, motion, camera label, thumbnails.
+"""One source, from its file to its clips: identity, probe, cuts, plan, clips. `inspect` follows.
 
-Shot detection and the scores share one decode, and cutting the clips reads the video again. The whole video is never in
-memory: clips come out in groups (segments) bounded in bytes and in number, and frames are asked for a few clips at a
-time. Whatever is wrong with a source ends in its row of `sources/`; nothing but a mistake in this program raises.
+Shot detection decodes the video, and cutting the clips reads it again. The whole video is never in memory: clips come
+out in groups (segments) bounded in bytes and in number. Whatever is wrong with a source ends in its row of `sources/`;
+nothing but a mistake in this program raises.
 
 A long video is split into ranges of frames; a short one has one range. The stage finds the cuts of each range, plans
 all clips, and then makes the clips of each range.
@@ -10,8 +10,8 @@ all clips, and then makes the clips of each range.
 
 import traceback
 from bisect import bisect_left
-from collections.abc import Generator, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +21,7 @@ from curation.cuts import detector, detector_version
 from curation.cuts.cut import CutDetector
 from curation.cuts.margins import cuts_for_job
 from curation.cuts.paper.detector import cuts_per_pass
-from curation.cuts.ranges import Frames, split, tapered
+from curation.cuts.ranges import Frames, Range, split, tapered
 from curation.dataset.schema import CONTENT_ID, MIN_CLIP, add_timings
 from curation.dataset.segment import ADDED_INDEX, Segment, segment_name
 from curation.dataset.steps import CannotSave, Handover, Steps
@@ -30,10 +30,10 @@ from curation.fetch.content_credentials import read_declarations
 from curation.fetch.member import Entry
 from curation.plural import plural
 from curation.scorers.speech.source import SourceSpeech
-from curation.source._clips import _ClipMaker, _Source
+from curation.source._clips import _segments, _Source
 from curation.source._rows import _identify, _Made, _outcome, _properties
-from curation.source._settings import MOTION_FPS, SourceSettings
-from curation.source._shots import _Detection, _Shots
+from curation.source._settings import SourceSettings
+from curation.source._shots import _Shots
 from curation.url_secrets import without_passwords
 from curation.version import __version__
 from curation.video.fields import with_combed
@@ -78,7 +78,7 @@ class StoredSegment:
     receipt: dict[str, Any]
 
 
-_Part = Segment | StoredSegment | StepsFinished | SourceReport
+_Part = Segment | StoredSegment | StepsFinished | SourceReport | Handover
 
 
 @dataclass
@@ -92,13 +92,11 @@ class _Planned:
 class SourceStage:
     """Curates one source after another with the same settings and models."""
 
-    def __init__(self, settings: SourceSettings) -> None:
+    def __init__(self, settings: SourceSettings, *, is_inspected: bool = False) -> None:
+        """`is_inspected`: this process decodes the clips next, so what shot detection has decoded is of use."""
         self.settings = settings
+        self._keeps_views = is_inspected and settings.detector in ("cascade", "off") and settings.mode != "exact"
         self._detector: CutDetector = detector(settings.detector, settings.min_confidence, settings.thresholds)
-        self._maker = _ClipMaker(settings)
-        self._detection = _Detection(
-            self._detector, self._maker.frames_of, MOTION_FPS if settings.collects_luma else None
-        )
         self._speech = load(settings.speech) if settings.speech else None
         self._unfinished: _Source | None = None
 
@@ -117,22 +115,22 @@ class SourceStage:
     ) -> Iterator[_Part]:
         """`run`, for the spans that the inputs name and with their captions and columns.
 
+        It ends with a `Handover` in place of the report if other workers are to run steps of this long video. Call it
+        again when they have.
+
         Args:
             stored: clips that the dataset has of this source. Only the others are made and reported.
 
         Raises:
-            Handover: other workers are to run steps of this long video. Call it again when they have.
             CannotSave: `steps` cannot reach the dataset.
         """
         source, self._unfinished = self._unfinished, None
         if source is None or source.steps is not steps or source.path != path:
             source = _Source(path, uri, entries, steps, stored)
         try:
-            yield from self._run(source)
-        except Handover:
-            steps.save_held()
-            self._unfinished = source
-            raise
+            end = yield from self._run(source)
+            self._unfinished = source if isinstance(end, Handover) else None
+            yield end
         except CannotSave:
             raise
         except CannotDecode as error:
@@ -142,15 +140,20 @@ class SourceStage:
             message = f"{type(error).__name__} in {Path(where.filename).name}:{where.lineno}: {error}"
             yield SourceReport(failed_row(uri, "internal_error", message, **source.known, **source.clock.seconds), 0)
 
-    def _run(self, source: _Source) -> Iterator[_Part]:
+    def _run(self, source: _Source) -> Generator[_Part, None, SourceReport | Handover]:
         """`run_entries`, raising. What is finished is looked up, so it resumes wherever the source stands."""
         if not source.passes:
             self._open(source)
-        shots = yield from self._shots(source)
+        for shots in _passes(source):
+            if handover := (yield from self._detect(source, shots)):
+                return handover
         planned = self._plan(source, shots)
-        made = yield from self._clips(source, shots, planned)
-        if source.steps.only is not None:
-            raise Handover
+        made: dict[str, _Made] = {}
+        if handover := (yield from self._clips(source, planned, made)):
+            return handover
+        return self._report(source, shots, planned, [made[name] for name in _clip_ranges(source)])
+
+    def _report(self, source: _Source, shots: _Shots, planned: Plan, made: Sequence[_Made]) -> SourceReport:
         seconds = f"{planned.seconds_in:.2f} s, {plural(len(shots.found.cuts), 'cut')}"
         why_none = f"no shot of at least {self.settings.min_s:g} s remains (video: {seconds})"
         outcome = _outcome(shots.info, planned, made, source.note, why_none)
@@ -159,7 +162,7 @@ class SourceStage:
         searched = [found.seconds for each in source.passes for found in each.by_range]
         for spent in (*searched, *(each.seconds for each in made), source.clock.lap()):
             add_timings(row, spent)
-        yield SourceReport(row, sum(len(each.segments) for each in made))
+        return SourceReport(row, sum(len(each.segments) for each in made))
 
     def _open(self, source: _Source) -> None:
         known = source.known
@@ -176,30 +179,30 @@ class SourceStage:
             source.steps.open(known["source_id"], source.entries, source.ranges, self.settings.job, source.stored)
         else:
             source.steps = Steps()  # it is over too soon to be worth saving
-        source.passes.append(_Shots("cuts", self._detection, info, spans, source.ranges, source.steps))
+        source.passes.append(_Shots("cuts", info, spans, source.ranges, source.steps))
 
-    def _shots(self, source: _Source) -> Generator[_Part, None, _Shots]:
-        first = source.passes[0]
-        for names in first.detect(source.clock):
-            yield from _progress(source, names)
-        if len(source.passes) == 1 and (combed := with_combed(first.info, first.found.combed)) is not None:
-            first.release(first.info.frames)  # it may be telecine, whose cuts lie between fields
-            spans = Spans(combed, source.entries)
-            source.passes.append(_Shots("fields", self._detection, combed, spans, source.ranges, source.steps))
-        for again in source.passes[1:]:
-            for names in again.detect(source.clock):
-                yield from _progress(source, names)
-        cuts = source.passes[-1].found.cuts
-        source.known["detector"] = detector_version(self._detector.name)
-        source.known["hard_cuts"] = sum(cut.kind == "hard" for cut in cuts)
-        source.known["gradual_cuts"] = sum(cut.kind == "gradual" for cut in cuts)
-        if self._detector.name == "paper":
-            source.known |= cuts_per_pass(cuts)
-        return source.passes[-1]
+    def _detect(self, source: _Source, shots: _Shots) -> Generator[_Part, None, Handover | None]:
+        """Run the missing steps of a pass."""
+
+        def search(name: str) -> Iterable[_Part]:
+            with source.clock("cuts_s"):
+                found = shots.search(name, self._detector, keeps_views=self._keeps_views)
+            source.steps.save(name, replace(found, seconds=source.clock.lap()))
+            return ()
+
+        with source.clock("cuts_s"):
+            shots.share_cadence()
+        finished = list(filter(shots.is_finished, shots.ranges))
+        return (yield from _run_steps(source, list(shots.ranges), finished, search, cost=1.0))
 
     def _plan(self, source: _Source, shots: _Shots) -> Plan:
         """Of the whole source at once, so that a shot may be longer than a range."""
         chosen, info, spans, found = self.settings, shots.info, shots.spans, shots.found
+        source.known["detector"] = detector_version(self._detector.name)
+        source.known["hard_cuts"] = sum(cut.kind == "hard" for cut in found.cuts)
+        source.known["gradual_cuts"] = sum(cut.kind == "gradual" for cut in found.cuts)
+        if self._detector.name == "paper":
+            source.known |= cuts_per_pass(found.cuts)
         if (planned := source.steps.load("plan", _Planned)) is None:
             cuts = found.cuts
             if found.candidates is not None:
@@ -215,29 +218,54 @@ class SourceStage:
         spans.origins = dict(zip(clips, planned.origins, strict=True))
         return planned.plan
 
-    def _clips(self, source: _Source, shots: _Shots, planned: Plan) -> Generator[_Part, None, list[_Made]]:
-        """The segments of all ranges: new ones, or those that are stored."""
-        steps, ranges = source.steps, {f"clips-{number}": each for number, each in enumerate(tapered(source.ranges))}
-        cost = _CLIPS_COST * len(source.ranges) / len(ranges)
-        made: dict[str, _Made] = {}
+    def _clips(self, source: _Source, planned: Plan, made: dict[str, _Made]) -> Generator[_Part, None, Handover | None]:
+        """Yield the segments of all ranges, new ones or those that are stored, and note them in `made` by step."""
+        steps, ranges, starts = source.steps, _clip_ranges(source), [clip.start_frame for clip in planned.spans]
+
+        def cut(name: str) -> Iterator[_Part]:
+            first, stop = bisect_left(starts, ranges[name].first), bisect_left(starts, ranges[name].stop)
+            index = _FIRST_INDEX + first if len(ranges) > 1 else 0
+            index += ADDED_INDEX * len(source.stored)
+            made[name] = yield from _segments(source, planned.spans[first:stop], index, self.settings)
+            made[name].seconds = source.clock.lap()
+            steps.save(name, made[name])
+
         for name in ranges if steps.only is None else ():
             if (earlier := steps.load(name, _Made)) is not None:
                 segments = [segment_name(source.known["source_id"], index) for index in earlier.segments]
                 if (receipts := steps.restore_segments(segments)) is not None:
                     made[name] = earlier
                     yield from map(StoredSegment, receipts)
-        yield from _progress(source, list(made), cost)
-        starts = [clip.start_frame for clip in planned.spans]
-        for name in steps.to_run([name for name in ranges if name not in made]):
-            part = ranges[name]
-            first, stop = bisect_left(starts, part.first), bisect_left(starts, part.stop)
-            index = _FIRST_INDEX + first if len(ranges) > 1 else 0
-            index += ADDED_INDEX * len(source.stored)
-            made[name] = yield from self._maker.segments(source, shots, part, planned.spans[first:stop], index)
-            made[name].seconds = source.clock.lap()
-            steps.save(name, made[name])
+        cost = _CLIPS_COST * len(source.ranges) / len(ranges)
+        return (yield from _run_steps(source, list(ranges), list(made), cut, cost))
+
+
+def _passes(source: _Source) -> Iterator[_Shots]:
+    """Yield the first pass, and once that has found combing, another: telecine has its cuts between fields."""
+    first = source.passes[0]
+    yield first
+    if len(source.passes) == 1 and (combed := with_combed(first.info, first.found.combed)) is not None:
+        source.passes.append(_Shots("fields", combed, Spans(combed, source.entries), source.ranges, source.steps))
+    yield from source.passes[1:]
+
+
+def _clip_ranges(source: _Source) -> dict[str, Range]:
+    return {f"clips-{number}": each for number, each in enumerate(tapered(source.ranges))}
+
+
+def _run_steps(
+    source: _Source, names: list[str], finished: list[str], run: Callable[[str], Iterable[_Part]], cost: float
+) -> Generator[_Part, None, Handover | None]:
+    """Run those steps that are missing and this worker's. Returns None if it is to go on to the next ones."""
+    steps, missing = source.steps, [name for name in names if name not in finished]
+    yield from _progress(source, finished, cost)
+    for done, name in enumerate(missing):
+        if steps.hands_over(missing[done:]):
+            return Handover(missing[done:])
+        if steps.only in (None, name):
+            yield from run(name)
             yield from _progress(source, [name], cost)
-        return [made[name] for name in ranges]
+    return Handover() if missing and steps.only is not None else None
 
 
 def _with_damage(outcome: dict[str, Any], shots: _Shots) -> dict[str, Any]:
@@ -260,7 +288,7 @@ def _with_damage(outcome: dict[str, Any], shots: _Shots) -> dict[str, Any]:
     }
 
 
-def _progress(source: _Source, names: list[str], cost: float = 1.0) -> Iterator[StepsFinished]:
+def _progress(source: _Source, names: list[str], cost: float) -> Iterator[StepsFinished]:
     if names and len(source.ranges) > 1:
         whole = len(source.ranges) * (len(source.passes) + _CLIPS_COST)
         yield StepsFinished(dict.fromkeys(names, cost / whole), source.known["duration_s"])

@@ -12,7 +12,7 @@ from typing import Literal
 from curation.video.info import VideoInfo
 
 _EVERY_S = 2.0
-_PASSES = ("cuts", "clips")  # on HD video they take about the same time
+_PASSES = ("cuts", "clips", "inspect")  # on HD video they take about the same time; the last does not report
 
 
 @dataclass

@@ -61,9 +61,9 @@ class DamageWatch:
         if frame.is_corrupt and (self._is_wanted[number] or number >= self._whole_from):
             self._note(number)
 
-    def flushed(self, *, is_drained: bool) -> None:
-        """Note that the decoder starts anew. `is_drained`: it has given all frames that it could."""
-        for number in self._awaited if is_drained else ():
+    def flushed(self) -> None:
+        """Note that the decoder has given all frames that it could, and starts anew."""
+        for number in self._awaited:
             self._note(number)
         self._awaited, self._whole_from = set(), self._info.frames
 

@@ -6,7 +6,7 @@ frames alone 240, skipping non-reference frames 19, everything 10; an exact seek
 decoding everything, so there is none.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import pairwise
 from typing import Any, Literal
@@ -29,7 +29,6 @@ from curation.video.probe import open_again, packets_of
 
 Skip = Literal["nothing", "nonref", "bidir", "nonkey"]
 SKIPS: tuple[Skip, ...] = ("nothing", "nonref", "bidir", "nonkey")  # each leaves out more than the one before
-LoopFilter = bool | Literal["references"]
 _SKIP_FRAME: tuple[Literal["DEFAULT", "NONREF", "BIDIR", "NONKEY"], ...] = ("DEFAULT", "NONREF", "BIDIR", "NONKEY")
 _SKIPS_ALIKE = ("libdav1d",)  # decoders that ask once, when they are opened, what to leave out
 # Demuxing past this many packets costs more than a seek to the next key frame (mp4 and Matroska; other containers
@@ -75,9 +74,8 @@ def decode(
     wanted: np.ndarray | None = None,
     *,
     skip: Skip | np.ndarray = "nothing",
-    loop_filter: LoopFilter = True,
+    loop_filter: bool = True,
     threads: int = 1,
-    resume_at: Callable[[], int] | None = None,
     damaged: set[int] | None = None,
 ) -> Iterator[tuple[int, VideoFrame]]:
     """Decode in one forward pass; yields (frame number, frame) in presentation order.
@@ -92,11 +90,8 @@ def decode(
         skip: frames that the decoder leaves out ("nonref": those that no other frame refers to; "bidir": all B-frames,
             which the film's other frames must not refer to). Or an array with what applies to each frame of the film,
             as positions in SKIPS. Of AV1 the least of what is asked for is left out, all over the film.
-        loop_filter: False leaves out deblocking: faster, and good enough for small pictures. "references" leaves it out
-            only in H.264 frames that no other refers to, so that block edges do not add up.
+        loop_filter: False leaves out deblocking: faster, and good enough for small pictures.
         threads: decoder threads; 0 lets the decoder choose.
-        resume_at: asked before every packet for a key frame's number; what is decoded before that one is not wanted
-            any more; 0 until then. Lets a caller who has seen enough of a GOP leave the rest.
         damaged: gets the numbers of the frames that are found to be damaged.
 
     Raises:
@@ -117,10 +112,8 @@ def decode(
             levels = np.full(info.frames, min(levels[by_rank[start:stop]].min() for start, stop in ranges))
         if not loop_filter:
             context.options = {**context.options, "skip_loop_filter": "all"}
-        elif loop_filter == "references" and info.codec == "h264":
-            context.options = {**context.options, "skip_loop_filter": "noref"}
         watch = None if damaged is None else DamageWatch(info, numbers, stream.codec_context.extradata, damaged)
-        yield from _feed(info, container, stream, context, ranges, levels, resume_at, bool(loop_filter), watch)
+        yield from _feed(info, container, stream, context, ranges, levels, loop_filter, watch)
 
 
 def open_decoder(
@@ -153,12 +146,11 @@ def _feed(
     context: VideoCodecContext,
     ranges: list[tuple[int, int]],
     levels: np.ndarray,
-    resume_at: Callable[[], int] | None,
     loop_filter: bool,
     watch: DamageWatch | None,
 ) -> Iterator[tuple[int, VideoFrame]]:
     number_of = dict(zip(info.pts.tolist(), range(info.frames), strict=True))
-    ranks = [*info.decode_rank.tolist(), info.frames]  # the last one: of `resume_at` where nothing more is wanted
+    ranks = info.decode_rank.tolist()
     skips = [_SKIP_FRAME[level] for level in levels.tolist()]
     by_rank = np.argsort(info.decode_rank)
     unfiltered = not loop_filter and info.codec == "vp9" and not info.side_alpha
@@ -196,7 +188,7 @@ def _feed(
                 packets = packets_of(container, stream)
             except av.error.FFmpegError:
                 pass  # read on instead
-        active = left = False
+        active = False
         try:
             for packet in packets:
                 if packet.size == 0:
@@ -213,15 +205,7 @@ def _feed(
                 at_rank = ranks[number]
                 if not active and at_rank == start:
                     active = True
-                resume = 0 if resume_at is None else resume_at()
-                if active and resume and at_rank < ranks[resume]:  # the first frame need not be the first decoded
-                    if not left:
-                        context.flush_buffers()
-                        if watch:
-                            watch.flushed(is_drained=False)
-                    left = True
-                elif active:
-                    left = False
+                if active:
                     context.skip_frame = skips[number]
                     yield from numbered(sent(packet, number))
                 if at_rank >= stop - 1:
@@ -231,7 +215,7 @@ def _feed(
         yield from numbered(sent(None))
         context.flush_buffers()
         if watch:
-            watch.flushed(is_drained=True)
+            watch.flushed()
 
 
 def _unfiltered(packet: av.Packet) -> av.Packet:

@@ -1,12 +1,12 @@
 """A stretch of a video that looks like a whole one, so that any shot detector can work on it alone."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 
 import numpy as np
 from av.video.frame import VideoFrame
 
-from curation.video.decode import LoopFilter, Skip
+from curation.video.decode import Skip
 from curation.video.frames import FilmFrames, complete, least
 
 
@@ -30,36 +30,18 @@ class Window(FilmFrames):
             recovery_points=(),
             combed=(),
         )
-        super().__init__(part, small_short_side_px=min(whole.small_size), threads=whole.threads)
+        super().__init__(part, threads=whole.threads)
         self._whole, self._first = whole, first
 
-    def draft(
-        self,
-        numbers: np.ndarray,
-        skip: np.ndarray,
-        resume_at: Callable[[], int] | None = None,
-        *,
-        keep_small: bool = True,
-        loop_filter: LoopFilter = False,
-    ) -> Iterator[tuple[int, VideoFrame]]:
-        """Nothing is kept: the scores ask `whole` for their frames."""
-        return super().draft(numbers, skip, resume_at, keep_small=False, loop_filter=loop_filter)
-
     def _decode(
-        self,
-        numbers: np.ndarray,
-        skip: Skip | np.ndarray,
-        *,
-        loop_filter: LoopFilter,
-        resume_at: Callable[[], int] | None = None,
+        self, numbers: np.ndarray, skip: Skip | np.ndarray, *, loop_filter: bool
     ) -> Iterator[tuple[int, VideoFrame]]:
         whole, first = self._whole, self._first
         if isinstance(skip, np.ndarray):
             outer = least(whole.info)
             outer[first : first + len(skip)] = skip
             skip = complete(whole.info, outer)
-        later = None if resume_at is None else lambda: (at := resume_at()) and at + first
-        for number, frame in whole._decode(np.asarray(numbers) + first, skip, loop_filter=loop_filter, resume_at=later):
+        for number, frame in whole._decode(np.asarray(numbers) + first, skip, loop_filter=loop_filter):
             self.decoded_frames += 1
             if first <= number < first + self.info.frames:
                 if number in whole.damaged:

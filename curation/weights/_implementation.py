@@ -20,8 +20,6 @@ class Implementation:
         options: keyword arguments that make this implementation of the class.
         local_files: what a folder named by the user instead of `weights` must hold.
         works_on: for a head on embeddings, the implementations of `similarity` whose embeddings it was trained on.
-        source_frames: it looks at frames no larger than those that travel with a clip (128 px, 2 fps), so the clip need
-            not be decoded again.
         batched: it takes `batch`, how many items go into one call of the network.
         gpu: it runs on a GPU where its worker has one.
         family: any model of this family can replace its weights, by hub name or folder, and is recorded as that.
@@ -35,7 +33,6 @@ class Implementation:
     options: Mapping[str, Any] = field(default_factory=dict)
     local_files: tuple[str, ...] = ()
     works_on: tuple[str, ...] = ()
-    source_frames: bool = False
     batched: bool = True
     gpu: bool = True
     family: str = ""

@@ -127,7 +127,6 @@ _ALL = (
         "curation.scorers.motion.farneback_torch:FarnebackTorchMotion",
         (),
         "Farneback as torch code, for a GPU: the flow of motion.coarse, not a learned one",
-        source_frames=True,
     ),
     Implementation(
         "flow",
@@ -143,7 +142,6 @@ _ALL = (
         "curation.scorers.motion.dis_flow:DisMotion",
         (),
         "Dense Inverse Search (Kroeger et al. 2016), OpenCV's, for a CPU",
-        source_frames=True,
         gpu=False,
     ),
     Implementation(

@@ -26,7 +26,7 @@ from curation.weights._implementation import Implementation, Weights
 from curation.weights.implementations import IMPLEMENTATIONS, PROFILES, ROLES, SUCCESSORS
 from curation.weights.packaged import PackagedWeights, WeightsUnavailable, file_sha256
 from curation.weights.remote import HubWeights, LocalWeights, is_hub_name
-from curation.weights.retired import retired_implementation
+from curation.weights.retired import plain_version, retired_implementation
 
 
 @dataclass(frozen=True)
@@ -293,8 +293,8 @@ def with_hashes(name: str, *weights: Path) -> str:
 
 
 def full_version(stored: str) -> str:
-    """A value of a `_model` column as it would be written today."""
-    return _STILL_VALID.get(stored, stored)
+    """A value of a `_model` column as it would be written today, but without `OF_CLIP`."""
+    return plain_version(_STILL_VALID.get(stored, stored))
 
 
 def have_one_scale(versions: Iterable[str]) -> bool:
@@ -305,4 +305,5 @@ def have_one_scale(versions: Iterable[str]) -> bool:
 
 def stored_versions(version: str) -> list[str]:
     """Every value of a `_model` column that means this version."""
-    return [version, *(short for short, full in _STILL_VALID.items() if full == version)]
+    plain = plain_version(version)
+    return [*{version, plain}, *(short for short, full in _STILL_VALID.items() if full == plain)]

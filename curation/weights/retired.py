@@ -63,6 +63,10 @@ PAPER_MOTION = Replaced("scores.versions.motion_coarse", 1, 2, "motion_coarse", 
 """It is not retired: the profile `paper` has it, and so do the new clips of a dataset that has it."""
 EARLIER_VERSIONS = tuple(each for each in (PAPER_MOTION, *RETIRED) if each.successor)
 
+OF_CLIP = "+clip"
+"""Follows the version of a score that is measured on the clip's own frames. Jobs up to 0.12 used those of the source,
+which differ a little. Both mean the same, so only `clipmill score --renew` replaces their values."""
+
 CHANGED_ROLES = {
     "offline": ("flow", "aesthetic", "similarity"),
     "small": ("flow", "caption_spatial", "caption_temporal"),
@@ -90,13 +94,19 @@ def formerly(model: str) -> str | None:
     return name if name in _STILL_OFFERED else None
 
 
+def plain_version(model: str) -> str:
+    """Return a version without `OF_CLIP`."""
+    return model.replace(OF_CLIP, "")
+
+
 def earlier_versions(model: str) -> list[str]:
     """Return the models that this one has replaced, and whose values may stand beside its own."""
-    return [each.model for each in EARLIER_VERSIONS if each.successor == model]
+    return [each.model for each in EARLIER_VERSIONS if each.successor == plain_version(model)]
 
 
 def mixed_version(models: Collection[str]) -> Replaced | None:
     """Return an earlier version among these models, if they are several versions of one score."""
+    models = set(map(plain_version, models))
     for each in EARLIER_VERSIONS:
         versions = {each.successor, *earlier_versions(str(each.successor))}
         if len(models) > 1 and each.model in models and versions.issuperset(models):

@@ -14,8 +14,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.media import is_in_part, missing
+from curation.dataset.schema import OFFSETS, SIZES
 from curation.dataset.segment import media_file
-from curation.scoring.finished_clip import FinishedClip
 from curation.storage.storage import Storage
 from curation.storage.tars import BLOCK, tar_bytes
 from pipelines.catalog.dataset import Dataset
@@ -24,7 +24,7 @@ from pipelines.catalog.tables.media import checked_member
 from pipelines.catalog.tables.spill import insert, spilling
 from pipelines.errors import Refused
 from pipelines.job.space import check_space
-from pipelines.store.small_sources import LOCATION_COLUMNS, PACK, pack_name, with_new_locations
+from pipelines.store.small_sources import LOCATION_COLUMNS, PACK, clip_in, pack_name, with_new_locations
 from workers.tasks import each
 
 Row = dict[str, Any]
@@ -133,8 +133,8 @@ def _copy(root: str, rows: list[Row]) -> list[Row]:
     """Clips of one tar. Returns their new places."""
     merged, name = Dataset(root), pack_name(rows)
     if merged.storage.exists(f"media/{name}"):  # by an interrupted run; the places follow from the sizes alone
-        blank = (_clip(row, bytes(row["media_size"]), bytes(row["thumbnail_size"] or 0)) for row in rows)
-        return media_file(name, blank)[1]
+        zeros = memoryview(bytes(max(row[size] or 0 for row in rows for size in SIZES)))
+        return media_file(name, (clip_in(row | dict.fromkeys(OFFSETS), zeros) for row in rows))[1]
     check_space(merged.storage, len({row["source_id"] for row in rows}), sum(row["media_size"] for row in rows))
     try:
         storage, path = merged.media.locate(rows[0]["media_file"])
@@ -146,12 +146,7 @@ def _copy(root: str, rows: list[Row]) -> list[Row]:
         video = checked_member(row, tar[row["media_offset"] - BLOCK : row["media_offset"] + row["media_size"]])
         if isinstance(video, Exception):
             raise Refused(f"cannot copy clip {row['clip_id']}: {storage.url(path)} is damaged; restore it")
-        start = row["thumbnail_offset"] or 0
-        clips.append(_clip(row, video, tar[start : start + (row["thumbnail_size"] or 0)]))
+        clips.append(clip_in(row, memoryview(tar)))
     data, moved = media_file(name, clips)
     merged.storage.write(f"media/{name}", data)
     return moved
-
-
-def _clip(row: Row, video: bytes, thumbnail: bytes) -> FinishedClip:
-    return FinishedClip({"clip_id": row["clip_id"], "thumbnail_offset": None}, video, thumbnail)

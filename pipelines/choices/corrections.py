@@ -198,11 +198,11 @@ def neighbours(snapshot: Snapshot, clip_id: str) -> tuple[str | None, str | None
     )
 
 
-def update_decisions(catalog: Catalog, parents: Mapping[str, str] | None = None) -> None:
+def update_decisions(catalog: Catalog) -> None:
     """Judge the clips that were ever corrected again, in every saved decision."""
     if catalog.edits.refresh().corrected:
         with clip_changes.changing(catalog.dataset) as whole:
-            judge_corrected(whole, parents or {})
+            judge_corrected(whole)
 
 
 @contextmanager

@@ -43,6 +43,7 @@ from pipelines.choices.by_clip import Fields
 from pipelines.choices.footage import rule
 from pipelines.choices.footage.record import Record, discard, write_records
 from pipelines.choices.footage.rule import DECISION
+from pipelines.choices.migrations import migrated_writes
 
 
 @dataclass
@@ -80,20 +81,12 @@ def finish_writes(catalog: Catalog) -> None:
         saved = catalog.dataset.read_record(WRITES, "delete it, and make your last manual change again")
     except FileNotFoundError:
         return
-    if "fields" in saved:
-        _carry_out(catalog, parse_record(Writes, saved, storage.url(WRITES)))
-    else:  # an earlier release has written the journal, and noted the clips that it split
-        judge_corrected(catalog, parents=saved)
-        storage.remove(WRITES)
+    _carry_out(catalog, parse_record(Writes, migrated_writes(catalog, saved), storage.url(WRITES)))
 
 
-def judge_corrected(catalog: Catalog, parents: Mapping[str, str]) -> None:
-    """Judge all corrected clips again. `parents` names, by clip, another one whose manual choices it gets."""
-    choices = {
-        name: {clip_id: chosen.get(parent) for clip_id, parent in parents.items()}
-        for name, chosen in by_clip.manual_choices(catalog.dataset)
-    }
-    _judge(catalog, catalog.edits.refresh().corrected, choices)
+def judge_corrected(catalog: Catalog) -> None:
+    """Judge all corrected clips again."""
+    _judge(catalog, catalog.edits.refresh().corrected, {})
 
 
 def _carry_out(catalog: Catalog, writes: Writes) -> Change | None:

@@ -10,9 +10,9 @@ import cv2
 import numpy as np
 import pyarrow.parquet as pq
 
+from curation.clips.frames import ClipFrames
 from curation.errors import NO_AUDIO
 from curation.plural import plural
-from curation.video.clip_frames import sample_clip
 from curation.weights import registry
 
 _WIDTH, _HEIGHT, _FPS, _SHOT_FRAMES = 384, 224, 12, 48
@@ -63,7 +63,7 @@ def stage(device: str, video: Path, profile: str, role: str) -> np.ndarray | lis
     """What the model of a role says about the first shot."""
     choices = registry.choose(profile)
     model = registry.load(choices[role], device=device)
-    frames, times_s = (each[:3] for each in sample_clip(video.read_bytes(), 2.0, _HEIGHT))
+    frames, times_s = (each[:3] for each in ClipFrames(video.read_bytes()).rgb(2.0, _HEIGHT))
     if role == "text":
         return np.asarray(model.ratio(list(frames[:1])))
     if role == "flow":

@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from curation.clips.check import failure_of
-from curation.clips.clip import MODES, ClipFailure, EncodedClip, Mode
+from curation.clips.clip import MODES, EncodedClip, Mode
 from curation.clips.cut import cut_clips
 from curation.clips.mp4 import MARK, has_mark
 from curation.clips.plan import Plan, plan
@@ -22,17 +22,14 @@ from curation.errors import CannotDecode
 from curation.fetch.path_option import LocalPath
 from curation.lists.numbers import seconds
 from curation.plural import plural
-from curation.source import MOTION_FPS, damage_in
 from curation.video.fields import CombWatch
 from curation.video.frames import FilmFrames
-from curation.video.info import VideoInfo
 from curation.video.not_flat import refuse_projection, refuse_stereo
 from curation.video.probe import probe
 from pipelines.commands.detector_options import detector_options
 from pipelines.commands.film_bar import FilmBar
 
 _CUTS_SHARE = 0.5  # of the time that a film takes, roughly, until its cuts are found
-_LOOK_SHORT_SIDE_PX = 16  # frames are decoded to see whether they can be; what they show is not looked at
 _NAME_BYTES = 235  # of a film's name in its clips' names: file systems take 255, number and suffix included
 
 
@@ -107,12 +104,11 @@ def _clip(
         refuse_stereo(info.path, info.stereo)
         for note in filter(None, (info.note, *(each.message for each in info.notes))):
             bar.print(f"warning: {file}: {note}", error=True)
-        frames = FilmFrames(info, small_short_side_px=_LOOK_SHORT_SIDE_PX)
         watch = CombWatch(info)
-        with frames.observed([watch.see]):
-            cuts = finder.detect(info, frames, seen=lambda share: seen(_CUTS_SHARE * share))
+        frames = FilmFrames(info, observers=[watch.see])
+        cuts = finder.detect(info, frames, seen=lambda share: seen(_CUTS_SHARE * share))
         if (combed := watch.marked()) is not None:  # it may be telecine, whose cuts lie between fields
-            info, frames = combed, FilmFrames(combed, small_short_side_px=_LOOK_SHORT_SIDE_PX)
+            info, frames = combed, FilmFrames(combed)
             cuts = finder.detect(info, frames)
         damage = damage_as_cuts(info, frames.damaged)
         plans: dict[Mode, Plan] = {
@@ -129,7 +125,9 @@ def _clip(
     for number, result in enumerate(cut_clips(info, spans, mode=mode)):
         seen(_CUTS_SHARE + (1 - _CUTS_SHARE) * (number + 1) / len(spans))
         if isinstance(result, EncodedClip):
-            result = _looked_at(info, frames, result, lengths_s)
+            result = (
+                failure_of(result, info.at_frame(result.span.start_frame), frames.decoded_sizes, *lengths_s) or result
+            )
         if not isinstance(result, EncodedClip):
             well = False
             bar.print(f"error: {result.message} [{result.reason}]", error=True)
@@ -150,15 +148,6 @@ def _clip(
         + _yield_table(plans, mode, lost_error_s=float(plans[mode].kept_pts * info.time_base) - made_s)
     )
     return well
-
-
-def _looked_at(
-    info: VideoInfo, frames: FilmFrames, made: EncodedClip, lengths_s: tuple[float, float]
-) -> EncodedClip | ClipFailure:
-    """The clip, unless the film is damaged there, which copied packets do not tell; a job scores motion and sees it."""
-    span = made.span
-    frames.prefetch(frames.grid(MOTION_FPS, span.start_pts, span.end_pts), [], None, loop_filter=False)
-    return damage_in(info, frames, span) or failure_of(made, frames, *lengths_s) or made
 
 
 def _names(files: Sequence[str]) -> dict[str, str]:

@@ -188,7 +188,7 @@ def _show_details(plan: CorpusPlan, rates: Rates) -> None:
 
 
 _KEYS = {"text": "scores.text.actors", "sources": "resources.source_actors"} | {
-    stage: f"resources.{stage}.actors" for stage in ("speech", "flow", "captions", "images")
+    stage: f"resources.{stage}.actors" for stage in ("inspect", "speech", "flow", "captions", "images")
 }
 
 

@@ -21,6 +21,12 @@ from pipelines.spec.changes import allow_named_key, named_scorers, resolve
     help="Turn on what was off, e.g. models.roles.quality=niqe or scores.text=ppocr.",
 )
 @profile_option
+@click.option(
+    "--renew",
+    is_flag=True,
+    help="Measure the default scores of an earlier release's clips again, with their crops and trims. "
+    "This can change verdicts.",
+)
 @click.option("--decision", metavar="NAME", help="Score only the clips that this decision keeps, and corrected ones.")
 @click.option(
     "--only",
@@ -41,6 +47,7 @@ def command(
     scorers: tuple[str, ...] = (),
     only: Literal["uncaptioned", "corrected", "old-fingerprints", "flawed-captions"] | None = None,
     profile: str | None = None,
+    renew: bool = False,
 ) -> None:
     """Add scores to the clips of DATASET that its job did not ask for. Sources are not read again.
 
@@ -55,16 +62,18 @@ def command(
     asks for the new scores from then on, so sources that are added later get them too. --profile also turns on those
     of its roles that an earlier command has turned off. A run that was stopped is
     resumed by the same command.
-    `clipmill submit DATASET --score` hands it to a cluster, with the same options, except --only.
+    `clipmill submit DATASET --score` hands it to a cluster, with the same options, except --only; for --renew,
+    pass --set scores.versions.inspect=2.
     """
     changes = with_profile(changes, profile)
     changes += tuple(f"scorers={json.dumps([each])}" for each in scorers)
+    changes += ("scores.versions.inspect=2",) if renew else ()
     lock_job(dataset)
     try:
         spec = resolve(dataset, changes)
+        allow_named_key(spec, changes, dataset)
     except SpecError as error:
         refuse(str(error))
-    allow_named_key(spec, changes, dataset)
     from pipelines.api.whole_job import score
 
     run(spec, address, partial(score, decision=decision, scorers=named_scorers(changes), only=only))

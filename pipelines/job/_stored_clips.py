@@ -7,8 +7,9 @@ from typing import Any
 import pyarrow as pa
 
 from curation.dataset.segment import write_scored
-from curation.scoring.plan import Task, expensive_columns, only
-from curation.weights.retired import EARLIER_VERSIONS
+from curation.scoring.plan import Task, expensive_columns, given_by, only
+from curation.scoring.scorer import INSPECT
+from curation.weights.retired import EARLIER_VERSIONS, plain_version
 from pipelines.catalog.dataset import Dataset
 from pipelines.job.execution.work import on_clips, why_failed
 from pipelines.job.execution.workplace import Work, Workplace
@@ -63,7 +64,11 @@ def _unscored(spec: Spec, dataset: Dataset, tasks: Sequence[Task], decided: Deci
     take_in(dataset)
     named = spec.named_models()
     renewing = {each.successor for each in EARLIER_VERSIONS if named.get(each.key) == each.replacement}
-    wanted = {name: replace(each, renews=each.model in renewing) for name, each in measures_of_tasks(tasks).items()}
+    wanted = measures_of_tasks(tasks)
+    wanted = {name: replace(each, renews=plain_version(each.model) in renewing) for name, each in wanted.items()}
+    if spec.scores.versions.inspect != "auto":
+        inspected = given_by(task for task in tasks if task.stage == INSPECT) - {"continuity"}  # it saw the video
+        wanted = {name: replace(each, renews_all=name in inspected) for name, each in wanted.items()}
     return Unscored(dataset, wanted, decided, spec.resources.segment, spec.extra_schema(), **options)
 
 

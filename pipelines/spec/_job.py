@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
@@ -29,10 +29,10 @@ from curation.scorers.captions import fields
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.concepts.scorer import FRAMES, ROLE, Question, concept_column, prompt_for
 from curation.scorers.motion.scorer import Motion
-from curation.scorers.overlays.scorer import Overlays
+from curation.scorers.text.scorer import Text as TextScorer
 from curation.scoring.column import Column, all_fields
-from curation.scoring.plan import Task, columns_of, given_by, plan, uses
-from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE, Scorer, follows_crop
+from curation.scoring.plan import Task, columns_of, given_by, plan
+from curation.scoring.scorer import INSPECT, Scorer
 from curation.weights.implementations import IMPLEMENTATIONS, LOCAL_CAPTIONER, PROFILES, SEARCH_MODEL
 from curation.weights.registry import Choice, choose
 from curation.weights.retired import RETIRED, Replaced, retired_implementation
@@ -248,7 +248,7 @@ class Spec(_Section):
         known, column = columns_of(SCORERS), _column_by_field().get(score.replace(".", "_"))
         if column is None or column.column in (on := given_by(self.scoring_tasks())):
             return None
-        if column.role is None and not column.made_of:  # of the source stage
+        if column.role is None and not column.made_of:  # of the stage inspect
             return f"scores.motion is {self.scores.motion}"
         if column.role == "text":
             return f"scores.motion is {self.scores.motion}" if "text_area" in on else "scores.text is off"
@@ -266,12 +266,24 @@ class Spec(_Section):
         if "text" in choices:
             choices["text"] = replace(choices["text"], batch=self.scores.text.batch)
         motion = self.scores.motion != "off"
-        built_in = built_in_scorers(paper_motion=self._has_paper_motion(), ocr="text" in choices)
+        built_in = built_in_scorers(
+            paper_motion=self._has_paper_motion(),
+            ocr="text" in choices,
+            header_crop_limit=self.crop_limit() if self.shards.header_crop == "on" else None,
+            text_stage=INSPECT if motion and self._inspects_text(choices) else "text",
+        )
         built_in = [each.asking(self.asked_columns()) if isinstance(each, Captions) else each for each in built_in]
         if self.scores.motion == "only":
-            built_in = [each for each in built_in if each.stage != SOURCE or isinstance(each, Motion)]
+            built_in = [each for each in built_in if each.stage != INSPECT or isinstance(each, Motion | TextScorer)]
         tasks = plan(built_in, choices, motion=motion, custom=list(self.imported_scorers.values()), stored=stored)
+        if self.resources.inspect is None:
+            tasks = [replace(task, in_reader=task.stage == INSPECT) for task in tasks]
         return [task for task in tasks if task.choices or not any(column.role for column in task.scorer.columns)]
+
+    def _inspects_text(self, choices: Mapping[str, Choice]) -> bool:
+        """Whether text detection needs no stage of its own: its model is the fast one, and it is given no actors."""
+        text, is_fast = self.scores.text, "text" in choices and choices["text"].implementation.name.startswith("fast")
+        return is_fast and (text.cpus, text.actors) == (1, "auto") and text.gpus in ("auto", 0)
 
     def _has_paper_motion(self) -> bool:
         version = self.scores.versions.motion_coarse
@@ -317,7 +329,7 @@ class Spec(_Section):
         (rule,) = parsed.rules
         return 1.0 if rule.max is None else rule.max  # a percentage is known only at the end
 
-    def settings_for(self, tasks: Sequence[Task], gates: Sequence[Rule], crop_limit: float | None) -> SourceSettings:
+    def source_settings(self) -> SourceSettings:
         from curation.source import SourceSettings  # brings the decoders, which a spec alone does not need
 
         return SourceSettings(
@@ -328,20 +340,9 @@ class Spec(_Section):
             min_s=self.clips.min,
             max_s=self.clips.max,
             audio_track=self.clips.audio_track,
-            motion=any(task.stage == SOURCE for task in tasks),
-            overlays=any(isinstance(task.scorer, Overlays) for task in tasks),
-            ocr=self.scores.text.implementation != "off",
-            gates=gates,
-            key_frames=uses((each for each in tasks if each.frames and each.frames.exact), KEY_FRAMES),
-            rough_key_frames=uses((each for each in tasks if each.frames and not each.frames.exact), KEY_FRAMES),
-            crop_limit=crop_limit,
-            cropped_key_frames=uses((each for each in tasks if follows_crop(each.frames)), KEY_FRAMES),
-            columns=sorted(given_by(task for task in tasks if task.stage == SOURCE)),
-            small_frames=uses(tasks, SMALL_FRAMES),
-            segment_bytes=self.resources.segment,
             speech=self.choices().get("speech"),
-            paper_motion=self._has_paper_motion(),
-            aligns_crops=self.shards.header_crop == "on",
+            encodes_crops=self.crop_limit() is not None and self.shards.header_crop != "on",
+            segment_bytes=self.resources.segment,
         )
 
     def with_input(self, **keys: Any) -> Self:

@@ -1,9 +1,14 @@
 """The dataset whose rules and models a job keeps: its own, or for a new partition that of another one of its job."""
 
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from curation.fetch.store_urls import are_same
 from curation.storage.storage import Storage
+from pipelines.catalog.dataset import Dataset
 from pipelines.spec._job import Spec
 from pipelines.spec._reading import SpecError
 from pipelines.spec.changes import stored_job
@@ -24,6 +29,18 @@ def earlier_dataset(spec: Spec) -> str:
             if _is_same_job(place, spec) and Storage(place).list("clips"):
                 return place
     return spec.output
+
+
+def stored_models(spec: Spec, columns: Mapping[str, str], schema: pa.Schema | None = None) -> Iterator[tuple[str, str]]:
+    """Yield each role with the model of the first clip that has a value in its `_model` column."""
+    dataset, roles = Dataset(earlier_dataset(spec)), list(columns)
+    for name in dataset.part_files("clips"):
+        if not roles:
+            return
+        clips = dataset.clip_part(name, [columns[role] for role in roles], schema)
+        found = {role: pc.drop_null(clips[columns[role]]) for role in roles}
+        yield from ((role, models[0].as_py()) for role, models in found.items() if len(models))
+        roles = [role for role, models in found.items() if not len(models)]
 
 
 def _is_same_job(place: str, spec: Spec) -> bool:

@@ -5,24 +5,19 @@ A retired model cannot run. Its values stay, and `curation.weights.retired` says
 """
 
 import shlex
-from collections.abc import Iterator, Mapping
 from contextlib import suppress
-
-import pyarrow as pa
-import pyarrow.compute as pc
 
 from curation.data_files import read_yaml
 from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import columns_of
 from curation.storage.storage import Storage
-from curation.weights.implementations import LOCAL_CAPTIONER, SUCCESSORS
-from curation.weights.registry import Choice, class_of
-from curation.weights.retired import CHANGED_ROLES, PAPER_MOTION, RETIRED, formerly
-from pipelines.catalog.dataset import Dataset
+from curation.weights.implementations import SUCCESSORS
+from curation.weights.retired import CHANGED_ROLES, PAPER_MOTION, RETIRED, formerly, plain_version
 from pipelines.spec._job import Spec
 from pipelines.spec._models import Role
 from pipelines.spec._reading import SpecError, parse_spec
-from pipelines.spec.earlier_job import earlier_dataset
+from pipelines.spec.earlier_job import earlier_dataset, stored_models
+from pipelines.spec.migrations import with_former_reading
 
 _COLUMNS = {"aesthetic": "niqe_model", "similarity": "embedding_model"}
 _COLUMNS |= {role: f"{role}_model" for role in ("caption_spatial", "caption_temporal")} | {"flow": "motion_flow_model"}
@@ -33,7 +28,7 @@ def with_former_models(spec: Spec) -> Spec:
     """The spec as it is to be run: roles that are left to the profile name the model that the clips of `spec.output`
     have scores of, where the profile had it before or has it with other packages installed, or are off where that
     model is retired. Raises OSError."""
-    spec = _with_former_reading(_with_motion_version(with_text_detector(spec)))
+    spec = with_former_reading(_with_motion_version(with_text_detector(spec)))
     asked = spec.models.roles
     left = [
         role
@@ -46,7 +41,7 @@ def with_former_models(spec: Spec) -> Spec:
         return spec
     roles = {
         role: asked.get(role, Role()).model_copy(update={"implementation": former})
-        for role, model in _models(Dataset(earlier_dataset(spec)), left)
+        for role, model in stored_models(spec, {role: _COLUMNS[role] for role in left})
         if (former := formerly(model) or next(filter(model.startswith, SUCCESSORS.get(role, ())), None))
     }
     return spec.model_copy(update={"models": spec.models.model_copy(update={"roles": asked | roles})})
@@ -94,46 +89,9 @@ def _with_motion_version(spec: Spec) -> Spec:
     """Return the spec with the dataset's version of `motion.coarse` in place of `auto`."""
     if spec.scores.versions.motion_coarse != "auto" or spec.scores.motion == "off":
         return spec
-    stored = dict(_models(Dataset(earlier_dataset(spec)), ["motion"], {"motion": "motion_coarse_model"}))
+    stored = dict(stored_models(spec, {"motion": "motion_coarse_model"}))
     if not stored:
         return spec
-    version = 1 if stored["motion"] == PAPER_MOTION.model else 2
+    version = 1 if plain_version(stored["motion"]) == PAPER_MOTION.model else 2
     versions = spec.scores.versions.model_copy(update={"motion_coarse": version})
     return spec.model_copy(update={"scores": spec.scores.model_copy(update={"versions": versions})})
-
-
-def _with_former_reading(spec: Spec) -> Spec:
-    """`read_once` is off for a dataset that has captions or answers of the job's models without it, as before 0.7."""
-    if spec.models.read_once is not None:
-        return spec
-    former = spec.model_copy(update={"models": spec.models.model_copy(update={"read_once": False})})
-    now, before = spec.choices(), former.choices()
-    columns = {
-        str(each.role): f"{each.column}_model"
-        for each in (*columns_of(SCORERS).values(), *spec.asked_columns())
-        if each.role in now and _name_ending(now[each.role]) != _name_ending(before[each.role])
-    }
-    if not columns:
-        return spec
-    stored = _models(Dataset(earlier_dataset(spec)), list(columns), columns, spec.extra_schema())
-    return former if any(model.endswith(_name_ending(before[role])) for role, model in stored) else spec
-
-
-def _name_ending(choice: Choice) -> str:
-    """The part of a captioner's name that has the hash of its settings. It is known without the weights."""
-    if choice.implementation.loads == LOCAL_CAPTIONER:
-        return str(class_of(choice).name_ending(**{**choice.implementation.options, **choice.options}))
-    return choice.named or ""
-
-
-def _models(
-    dataset: Dataset, roles: list[str], columns: Mapping[str, str] = _COLUMNS, schema: pa.Schema | None = None
-) -> Iterator[tuple[str, str]]:
-    """These roles with the model of the first clip that has a score of one."""
-    for name in dataset.part_files("clips"):
-        if not roles:
-            return
-        clips = dataset.clip_part(name, [columns[role] for role in roles], schema)
-        found = {role: pc.drop_null(clips[columns[role]]) for role in roles}
-        yield from ((role, models[0].as_py()) for role, models in found.items() if len(models))
-        roles = [role for role, models in found.items() if not len(models)]

@@ -218,7 +218,7 @@ class TextStage(_Section):
     gpus: Gpus = "auto"
     """As in `resources.flow.gpus`."""
     actors: _AutoActors = "auto"
-    """As in `resources.flow.actors`."""
+    """As in `resources.flow.actors`. `fast` has no actors of its own, unless these keys ask for any."""
     batch: int = Field(default=12, ge=1)
     """Frames per call of the network."""
 
@@ -233,6 +233,9 @@ class ScoreVersions(_Section):
     """As `sharpness`."""
     copy_signature: Annotated[Literal["auto", 1, 2], _Offered] = "auto"
     """As `sharpness`."""
+    inspect: Literal["auto", 2] = "auto"
+    """2: `clipmill score` measures all default scores of an earlier release's clips again, with their crops and trims.
+    `auto`: they stay."""
 
 
 class Scores(_Section):
@@ -353,6 +356,9 @@ class Resources(_Section):
     """The actors of embeddings, caption similarity, aesthetics and the other image models."""
     speech: Workers = Workers()
     """The actors of speech detection and transcripts."""
+    inspect: Workers | None = None
+    """Actors of their own for the default scores. With a number of `gpus`, the overlay and face networks run there.
+    By default the source actors compute these scores, which saves a decode."""
     scorers: dict[str, Workers] = Field(default_factory=dict)
     """Overrides the resources that a custom scorer declares."""
     timeout: Seconds = 3600.0

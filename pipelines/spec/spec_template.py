@@ -52,6 +52,7 @@ scores:
     sharpness: auto       # with 1, a small clip counts as blurry
     block_damage: auto    # with 1, straight edges can count as blocks
     copy_signature: auto  # with 1, clips that only move alike can count as copies
+    inspect: auto         # with 2, `clipmill score` renews the crops, trims and default scores of earlier releases
 
 models:                   # what else is measured; see `clipmill models list`. Can be added later: `clipmill score`
   profile: "off"          # scores and captions. small: for a CPU. large: for a GPU. paper. offline: no captions
@@ -95,6 +96,7 @@ resources:
   source_cpus: 1          # per source actor
   source_actors: null     # a number, or [2, 64]; null: as many as the remaining CPUs allow
   coordinators: auto      # processes that dispatch videos to the workers; auto: one for every 128 CPUs
+  inspect: null           # workers of the default scores, with the keys of flow. null: the source actors do that work
   flow:                   # workers of the model of learned flow
     cpus: 1               # per actor
     gpus: auto            # per actor: 0.25 is a quarter of one, 0 none. auto: the stages share the available GPUs

@@ -21,7 +21,7 @@ from curation.scorers.built_in import SCORERS
 from curation.scorers.overlays.scorer import WITHOUT_OCR
 from curation.scoring.column import Column, all_fields
 from curation.scoring.plan import Task, columns_of, inputs_of
-from curation.scoring.scorer import SOURCE
+from curation.scoring.scorer import INSPECT
 from curation.weights.registry import Choice, class_of, stored_versions
 from curation.weights.retired import earlier_versions
 
@@ -45,6 +45,8 @@ class Measure:
     """The column is measured again when one of these is."""
     renews: bool = field(default=False, compare=False)
     """The values of the model's earlier versions count as lacking. Otherwise they stay, so that no verdict changes."""
+    renews_all: bool = field(default=False, compare=False)
+    """A clip that has any other version of one such column lacks all of them, as they come from one decode."""
 
 
 def measures_of_tasks(tasks: Iterable[Task]) -> dict[str, Measure]:
@@ -52,7 +54,7 @@ def measures_of_tasks(tasks: Iterable[Task]) -> dict[str, Measure]:
     found = {}
     for task in tasks:
         for column, model in zip(task.columns, task.models().values(), strict=True):
-            role = task.choices[column.role].role if column.role else MOTION if task.stage == SOURCE else ""
+            role = task.choices[column.role].role if column.role else MOTION if task.stage == INSPECT else ""
             found[column.column] = Measure(role, model, inputs_of(task.scorer, column))
     return found
 
@@ -77,6 +79,7 @@ def lacking(
     `stale`: see `pipelines.catalog.verdicts.stale.stale_scores`; these count as lacking too.
     """
     found: dict[str, np.ndarray] = {}
+    outdated = _outdated(clips, {column: each.model for column, each in wanted.items() if each.renews_all})
     for column, measure in wanted.items():
         staying = [] if measure.renews else earlier_versions(measure.model)
         if measure.model.endswith(WITHOUT_OCR):  # turning OCR off replaces no better value
@@ -84,12 +87,23 @@ def lacking(
         same = pc.is_in(clips[f"{column}_model"], pa.array(stored_versions(measure.model) + staying))
         failed = pc.fill_null(pc.match_substring_regex(clips[f"{column}_error"], f"^({'|'.join(FAILURES)})"), False)
         found[column] = ~np.asarray(same) | np.asarray(failed) | (stale or {}).get(column, False)
+        found[column] |= outdated & measure.renews_all
         for name in found.keys() & measure.inputs:
             # Clips that went without the overlay search for lack of OCR keep their other scores when they get it.
             is_new = wanted[name].model.endswith(WITHOUT_OCR) & np.asarray(pc.is_null(clips[f"{name}_model"]))
             found[column] |= found[name] & ~is_new
         if measure.model.startswith(AUDIO_LEVELS):  # a user's scorer may have such a name; its values stay
             found[column] &= np.asarray(pc.fill_null(pc.starts_with(clips[f"{column}_model"], AUDIO_LEVELS), True))
+    return found
+
+
+def _outdated(clips: pa.Table, models: Mapping[str, str]) -> np.ndarray:
+    """Return the clips that have one of these columns from another model. One with OCR counts as the one without."""
+    found = np.zeros(clips.num_rows, bool)
+    for column, model in models.items():
+        stored, current = clips[f"{column}_model"], pa.array([model, model.removesuffix(WITHOUT_OCR)])
+        if not model.startswith(AUDIO_LEVELS):
+            found |= np.asarray(stored.is_valid()) & ~np.asarray(pc.is_in(stored, current))
     return found
 
 

@@ -23,7 +23,7 @@ import pyarrow as pa
 
 from curation.data_files import read_yaml
 from curation.dataset.parts import NAME as PARTS
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CLIPS, MEMBERS, OFFSETS, POINTERS, SIZES
 from curation.dataset.segment import PRUNED, media_file
 from curation.scoring.finished_clip import FinishedClip
 from curation.storage.storage import Storage
@@ -38,8 +38,8 @@ SMALL = 8 << 20  # bytes of clips; a source with more keeps its own files
 PACK_BYTES = 32 << 20  # on average: few requests to an object store, and little to write anew for a new source
 _MOST_BYTES = 4 * PACK_BYTES  # what is held in memory
 _REPACKED_BYTES = 8 << 20  # a stored tar of up to this size may be packed again
-_WHERE = ("media_file", "media_offset", "thumbnail_offset")
-LOCATION_COLUMNS = ("clip_id", "source_id", *_WHERE, "media_size", "thumbnail_size")
+_WHERE = ("media_file", *OFFSETS)
+LOCATION_COLUMNS = ("clip_id", "source_id", *POINTERS)
 
 _Rows = list[dict[str, Any]]
 
@@ -79,7 +79,7 @@ def _tars_within(rows: _Rows, sizes: Mapping[str, int]) -> set[str]:
     """Return those of the tars that hold no other clips. Moving only some clips of a tar would store them twice."""
     members = Counter[str]()
     for row in rows:
-        for size in filter(None, (row["media_size"], row["thumbnail_size"])):
+        for size in filter(None, map(row.get, SIZES)):
             members[row["media_file"]] += member_bytes(size)
     return {name for name in members if name in sizes and sizes[name] <= tar_bytes(members[name])}
 
@@ -89,7 +89,7 @@ def _groups(rows: _Rows, movable: frozenset[str]) -> Iterator[_Rows]:
     group, group_bytes = _Rows(), 0
     for source_id, same in groupby(rows, itemgetter("source_id")):
         clips = list(same)
-        size = sum((row["media_size"] or 0) + (row["thumbnail_size"] or 0) for row in clips)
+        size = sum(row[name] or 0 for row in clips for name in SIZES)
         if not 0 < size <= SMALL or not movable.issuperset(row["media_file"] for row in clips):
             continue
         begins_tar = zlib.crc32(source_id.encode()) * PACK_BYTES < size << 32
@@ -134,7 +134,7 @@ def copy_to_new_tar(storage: Storage, rows: list[dict[str, Any]]) -> None:
     tars = dict(zip(files, storage.each(lambda name: storage.read(f"media/{name}"), files), strict=True))
     rows = [row for row in rows if _end(row) <= len(tars[row["media_file"]])]  # what is damaged stays where it is
     name = pack_name(rows)
-    media, stored = media_file(name, [_clip(row, memoryview(tars[row["media_file"]])) for row in rows])
+    media, stored = media_file(name, [clip_in(row, memoryview(tars[row["media_file"]])) for row in rows])
     storage.write(f"media/{name}", media)
     for row, now in zip(rows, stored, strict=True):
         row |= now
@@ -158,15 +158,14 @@ def pack_name(rows: list[dict[str, Any]]) -> str:
 
 
 def _end(row: dict[str, Any]) -> int:
-    """The byte after the last of a clip and its thumbnail."""
-    return max((row[f"{what}_offset"] or 0) + (row[f"{what}_size"] or 0) for what in ("media", "thumbnail"))
+    """The byte after the last of a clip's members."""
+    return max((row[f"{what}_offset"] or 0) + (row[f"{what}_size"] or 0) for what in MEMBERS)
 
 
-def _clip(row: dict[str, Any], tar: memoryview) -> FinishedClip:
-    data, thumbnail = (
-        tar[(row[f"{what}_offset"] or 0) :][: row[f"{what}_size"] or 0] for what in ("media", "thumbnail")
-    )
-    return FinishedClip({"clip_id": row["clip_id"]}, data, thumbnail)
+def clip_in(row: dict[str, Any], tar: memoryview) -> FinishedClip:
+    """Return a clip's members, for `media_file`."""
+    members = (tar[(row[f"{what}_offset"] or 0) :][: row[f"{what}_size"] or 0] for what in MEMBERS)
+    return FinishedClip({"clip_id": row["clip_id"]} | dict.fromkeys(OFFSETS), *members)
 
 
 def _has_room(storage: Storage, size: int) -> bool:

@@ -41,7 +41,6 @@ from workers.wire import message, pack
 _CLIPS_AT_ONCE = 64
 _PROGRESS_STEPS = 20
 _FEWEST_AT_ONCE = 4
-_FRAMES_BYTES = 3 * 3 * 854 * 480  # of the three frames of a 16:9 clip, as they travel with it
 _LOOKED_AT = ("clip_id", "source_id", "gate", "media_file", "media_size", "fingerprint_model", "copy_signature_model")
 _CAPTIONS = tuple(f"caption_{kind}" for kind in CAPTIONS)
 
@@ -159,7 +158,7 @@ class Unscored:
             size = 0
             batches = table.filter(pa.array(lacks == code)).to_batches(_CLIPS_AT_ONCE)
             for row in (row for batch in batches for row in batch.to_pylist()):
-                more = row["media_size"] + _FRAMES_BYTES
+                more = row["media_size"]
                 full = size + more > self._most_bytes or len(held) == most_clips
                 if held and (full or any(row[name] != held[0][name] for name in same)):
                     yield _segment(held, self._schema)
@@ -293,8 +292,8 @@ def _segment(rows: list[dict[str, Any]], schema: pa.Schema) -> StoredSegment:
 def _packed(rows: list[dict[str, Any]], schema: pa.Schema) -> StoredSegment:
     source, first = rows[0]["source_id"], rows[0]["clip_id"]
     name = f"clips/{SCORED}{source}-{first}.parquet"
-    note = {"source_id": source, "index": 0, "film_frames": rows[0]["film_frames"]}
-    note["frames_of"] = {row["source_id"]: row["film_frames"] for row in rows}
+    note = {"source_id": source, "index": 0}
+    note["source_frames"] = {row["source_id"]: row["film_frames"] for row in rows}
     note["bad_before"] = sum(row["bad_before"] for row in rows)
     note[JOB_FINDINGS] = {row["clip_id"]: row[JOB_FINDINGS] for row in rows if row[JOB_FINDINGS]}
     clips = pack(Segment(source, 0, [FinishedClip(row, b"", b"") for row in rows], schema))

@@ -15,6 +15,7 @@ from curation.dataset.parts import canonical_uri
 from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.migrations.outside import with_dataset_id
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.tables.identity import ID_FILE, dataset_id
 from pipelines.choices.footage.former_clips import former_ids_among
@@ -66,6 +67,7 @@ class Owner:
         """
         by_dataset: dict[tuple[str, str], dict[str, Mapping[str, str]]] = defaultdict(dict)
         for name, file in files.items():
+            file = with_dataset_id(file, self._id, lambda place: _hashed(place) == self._place)
             by_dataset[file["dataset"], file.get("place", "")][name] = file
         copies = [key for key in by_dataset if key[0] == self._id and self._is_copy(key[1], by_dataset.keys())]
         found = {name for name in files if clip_id_of(name) in self._removed}
@@ -102,7 +104,7 @@ class Owner:
         return place == self._place or (bool(place) and self._dataset.storage.exists(f"{_PLACES}/{place}"))
 
     def _is_this(self, key: str, files: Files, source_uris: Collection[str]) -> bool:
-        if _hashed(key) in (self._id, self._place):  # earlier releases recorded the place
+        if _hashed(key) == self._id:
             return True
         if any("place" in file for file in files.values()):  # it may have been deleted and curated again
             here = {_hashed(file["source"]) for file in files.values() if _hashed(file.get("place", "")) == self._place}

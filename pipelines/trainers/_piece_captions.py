@@ -6,11 +6,11 @@ from itertools import groupby
 from typing import Any
 
 from curation import gpu
+from curation.clips.frames import ClipFrames
 from curation.errors import CannotDecode
 from curation.scorers.captions import chat
 from curation.scorers.captions.captioners import Captioners
 from curation.scoring.scorer import KEY_FRAMES, ClipInput
-from curation.video.clip_frames import sample_clip
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import Choice, check, load
 from pipelines.catalog.dataset import DatasetError
@@ -107,7 +107,7 @@ def _model_columns(kind: str) -> list[str]:
 def _read(out: Destination, name: str, piece: Piece) -> ClipInput | None:
     data = out.storage.read(f"{name}.mp4")
     try:
-        frames, times = sample_clip(data, None, KEY_FRAMES.short_side)
+        frames, times = ClipFrames(data).rgb(None, KEY_FRAMES.short_side)
     except CannotDecode as error:
         log.warning("%s: no caption of its own (%s)", name, error)
         return None

@@ -15,7 +15,7 @@ from curation.storage.store_cache import as_listed
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import check_name
-from pipelines.catalog.migrations.outside import FIXED
+from pipelines.catalog.migrations.outside import FIXED, WITHOUT_TEMPLATE
 from pipelines.catalog.outputs import RemovalWatch, despite_removals
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.split import TRAIN
@@ -217,9 +217,9 @@ def _trainer(order: Order) -> Trainer:
 
 
 def _template(order: Order, model: Model | None) -> Template | None:
-    """None for the caption with the trigger word before it, which models of earlier releases get unless asked."""
+    """None for the caption with the trigger word before it."""
     text = order.caption_template
-    if text is None and model and model.template_is_default:
+    if text is None and model and model.name not in WITHOUT_TEMPLATE:
         text = OF_MODEL
     if text is None and order.piece_captions:
         text = "{caption}"

@@ -65,8 +65,6 @@ class Model:
     """False if its trainers leave a clip without audio out of the audio loss: a silent track is then removed."""
     template: str = PLAIN_TEMPLATE
     """The ready `--caption-template`."""
-    template_is_default: bool = False
-    """Only for models that no release has exported without one."""
     dialogue: tuple[str, str] = QUOTED_DIALOGUE
     """`{dialogue}` if the language is unknown, and if it is known."""
     advice: str = ""
@@ -104,8 +102,8 @@ WAN_5B = Model("wan-5b", 24, 4, 32, 121, (1280, 704))  # 2.2's small one, with a
 HUNYUAN_VIDEO = Model("hunyuan-video", 24, 4, 16, 129, (960, 544))
 LTX_VIDEO = Model("ltx-video", 25, 8, 32, 121, (768, 512))
 LTX_2 = Model("ltx-2", 24, 8, 32, 121, (960, 544), template=f"{PLAIN_TEMPLATE} {{dialogue}}")
-HUNYUAN_VIDEO_1_5 = Model("hunyuan-video-1.5", 24, 4, 16, 121, (848, 480), template_is_default=True)
-KANDINSKY_5 = Model("kandinsky-5", 24, 4, 16, 121, (768, 512), template_is_default=True)
+HUNYUAN_VIDEO_1_5 = Model("hunyuan-video-1.5", 24, 4, 16, 121, (848, 480))
+KANDINSKY_5 = Model("kandinsky-5", 24, 4, 16, 121, (768, 512))
 # Its prompt guide has two more fields, overall_soundscape and non_diegetic_music. Nothing measures those, and "N/A"
 # would claim silence.
 MINIMAX_H3 = Model(
@@ -120,7 +118,6 @@ MINIMAX_H3 = Model(
     only_lengths=tuple(range(124, 346, 17)),
     learns_silence=False,
     template=f"integrated_multimodal_description: [Shot 1] {PLAIN_TEMPLATE} {{dialogue}}",
-    template_is_default=True,
     dialogue=("A speaker (S1) says: <d>{words}</d>", "A speaker (S1) says: <d>[{language}] {words}</d>"),
 )
 MODELS = (WAN, WAN_5B, HUNYUAN_VIDEO, LTX_2, LTX_VIDEO, HUNYUAN_VIDEO_1_5, KANDINSKY_5, MINIMAX_H3)

@@ -29,6 +29,7 @@ from curation.video.probe import probe
 from curation.video.remarks import remark
 from tests.bad_media import EXPECTED, damage, write_bad_films
 from tests.curation.footage.footage_videos import ffmpeg
+from tests.curation.inspected import InspectingStage, key_frames
 from tests.media import Shot, film, make_film, render
 from tests.sweeps import with_long
 
@@ -41,8 +42,8 @@ def films(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return write_bad_films(tmp_path_factory.mktemp("films"))
 
 
-def run(path: Path, settings: SourceSettings = SETTINGS) -> tuple[list[Segment], dict[str, Any]]:
-    *segments, report = SourceStage(settings).run(path)
+def run(path: Path, settings: SourceSettings = SETTINGS, **options: Any) -> tuple[list[Segment], dict[str, Any]]:
+    *segments, report = InspectingStage(settings, **options).run(path)
     assert isinstance(report, SourceReport)
     assert report.segments == len(segments)
     assert report.row.keys() <= set(SOURCES.names)
@@ -108,7 +109,7 @@ def test_a_transport_stream_that_gains_streams_halfway(tmp_path: Path) -> None:
             file.write((tmp_path / "part.ts").read_bytes())
     with av.open(str(film)) as container:
         assert len(container.streams) == 1
-    segments, row = run(film, SourceSettings(min_s=1.0, max_s=20.0, motion=False))  # not split: noise is slow to encode
+    segments, row = run(film, SourceSettings(min_s=1.0, max_s=20.0), columns=())  # not split: noise is slow to encode
     assert (row["status"], row["duration_s"]) == ("ok", pytest.approx(325 / 25, abs=0.2)), row["message"]
     assert sum(len(segment.clips) for segment in segments) == row["clips"] > 0
     assert seconds_close(row)
@@ -240,7 +241,7 @@ def test_damage_costs_only_the_frames_up_to_the_next_keyframe(tmp_path, name, co
     at = key.pos + key.size // 3
     data[at : at + 512] = bytes(512)
     path.write_bytes(data)
-    stage = SourceStage(SourceSettings(min_s=1.0, motion=False))
+    stage = SourceStage(SourceSettings(min_s=1.0))
     *segments, report = stage.run_entries(str(path), str(path), [Entry((first_s, None), {})], Steps())
     assert report.row["reason"] == "damaged_frames"
     assert seconds_close(report.row)
@@ -266,21 +267,20 @@ def test_clips_carry_their_rows_and_play(films: Path) -> None:
 
 
 def test_frames_for_the_text_stage_are_first_middle_and_last(films: Path) -> None:
-    segments, _ = run(films / "good.mp4", SourceSettings(min_s=1.0, max_s=4.0, key_frames=True))
+    segments, _ = run(films / "good.mp4", columns=())
     clip = segments[0].clips[0]
     with av.open(io.BytesIO(bytes(clip.data))) as container:
         decoded = [frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)]
     expected = [decoded[0], decoded[(len(decoded) - 1) // 2], decoded[-1]]
-    for picture, frame in zip(clip.frames, expected, strict=True):
+    for picture, frame in zip(key_frames(clip), expected, strict=True):
         assert np.abs(picture.astype(int) - frame.astype(int)).mean() < 6  # the clip's edges may be encoded anew
 
 
-def test_a_gate_stops_a_clip_and_keeps_its_frames_back(films: Path) -> None:
+def test_a_gate_stops_a_clip_after_it_is_inspected(films: Path) -> None:
     gate = parse_rule("motion.coarse", {"min": 1e9})
-    segments, _ = run(films / "good.mp4", SourceSettings(min_s=1.0, max_s=4.0, key_frames=True, gates=(gate,)))
+    segments, _ = run(films / "good.mp4", gates=(gate,))
     for clip in segments[0].clips:
         assert clip.row["gate"] == "motion.coarse"
-        assert clip.frames == []
         assert clip.row["motion_coarse"] is not None
 
 
@@ -289,7 +289,7 @@ def test_a_gate_keeps_a_clip_whose_score_is_the_bound(films: Path) -> None:
     bound = round(stored, 6)  # as it is printed
     for side in ("min", "max"):
         gate = parse_rule("motion.coarse", {side: bound})
-        segments, _ = run(films / "good.mp4", replace(SETTINGS, gates=(gate,)))
+        segments, _ = run(films / "good.mp4", gates=(gate,))
         assert segments[0].clips[0].row["gate"] is None, side
 
 

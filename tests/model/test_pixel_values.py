@@ -6,8 +6,8 @@ import pytest
 from PIL import Image
 
 from curation.clips.delivery import OutputFormat, plan_delivery
+from curation.clips.frames import ClipFrames
 from curation.clips.render import render, render_frames
-from curation.video.clip_frames import sample_clip
 from curation.video.color import BT601, BT709
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
@@ -75,7 +75,7 @@ def test_videos(tmp_path, pixel_format, matrix, is_full_range):
         "preview": whole_frame(data, 0),
         "clip.frames()": render_frames(data, plan_delivery(row, None))[0],
         "clip.frames(short_side)": render_frames(data, plan_delivery(row, None), short_side_px=32)[0],
-        "scorers' small frames": sample_clip(data, None, 32)[0][0],
+        "scorers' small frames": ClipFrames(data).rgb(None, 32)[0][0],
         "evaluation": first_frames(find_videos([str(path)])[0], 1).pixels[0],
         "sampling": video_io.to_bytes(next(video_io.film_frames(path, size=half))[None])[0],
     }

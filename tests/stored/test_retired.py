@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.weights.registry import choose, name_of
-from curation.weights.retired import RETIRED
+from curation.weights.retired import RETIRED, plain_version
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.commands.main import main
@@ -117,7 +117,8 @@ def test_earlier_versions_stay_beside_new_ones_and_a_filter_on_both_says_so(plac
 
     renewals = {each.renewal for each in RETIRED if each.column in columns}
     run("score", out, *(f"--set={renewal}" for renewal in renewals))
-    assert all(models(out, each.column) == {each.successor} for each in RETIRED if each.column in columns)
+    for each in (each for each in RETIRED if each.column in columns):
+        assert set(map(plain_version, models(out, each.column))) == {each.successor}
 
 
 @pytest.mark.parametrize("release", ["8d2c42f"])

@@ -18,6 +18,7 @@ from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task
 from curation.scoring.scorer import ClipInput
 from curation.storage.storage import Storage
+from tests.curation.inspected import showing
 from tests.curation.scorers.loaded_models import text_scorer
 from workers.scoring import ScorerActor
 from workers.wire import message, messages, pack, unpack
@@ -32,9 +33,7 @@ def segment() -> Segment:
     for k in range(3):
         row = {"clip_id": f"{k:032x}", "source_id": "a" * 32, "start_pts": k, "duration_s": 2.5, "has_audio": bool(k)}
         row |= {"motion_coarse": 0.5 * k, "gate": "motion.coarse" if k == 2 else None}
-        frames = [rng.integers(0, 255, (36, 64, 3), dtype=np.uint8) for _ in range(3)] if k < 2 else []
-        small = (rng.integers(0, 255, (5, 18, 32, 3), dtype=np.uint8), np.arange(5) / 2) if k == 0 else None
-        clips.append(FinishedClip(row, rng.bytes(1000 + k), b"jpeg" * k, frames, small))
+        clips.append(FinishedClip(row, rng.bytes(1000 + k), b"jpeg" * k, b"{}" * k))
     return Segment("a" * 32, 4, clips)
 
 
@@ -54,17 +53,16 @@ def test_a_segment_arrives_as_it_was_sent() -> None:
         }
         assert bytes(after.data) == before.data
         assert bytes(after.thumbnail) == before.thumbnail
-        assert len(after.frames) == len(before.frames)
-        assert all(np.array_equal(a, b) for a, b in zip(before.frames, after.frames, strict=True))
+        assert bytes(after.evidence) == before.evidence
 
 
 def test_a_stage_keeps_nothing_of_a_segment_that_it_passed_on() -> None:
     received = unpack("a" * 32, 4, pack(segment()))
     first = received.clips[0]
-    parts = [weakref.ref(each) for each in (first.data.obj, first.thumbnail.obj, first.small[0], first.frames[0])]
+    parts = [weakref.ref(each) for each in (first.data.obj, first.thumbnail.obj, first.evidence.obj)]
     pack(received)
     del received, first
-    assert [part() for part in parts] == [None] * 4
+    assert [part() for part in parts] == [None] * 3
 
 
 def test_what_the_writer_stores_is_what_the_plain_function_stores(tmp_path: Path) -> None:
@@ -111,9 +109,17 @@ class _Dark:
         return [[np.array([[0, 0], [63, 0], [63, 17], [0, 17]], np.float32)] for _ in frames]
 
 
+def with_noise(clips: list[FinishedClip], black_in: int | None = None) -> list[FinishedClip]:
+    frames = np.random.default_rng(0).integers(0, 255, (len(clips), 3, 36, 64, 3), dtype=np.uint8)
+    if black_in is not None:
+        frames[black_in, 1] = 0
+    return [showing(clip.row, its) for clip, its in zip(clips, frames, strict=True)]
+
+
 def test_text_is_scored_in_batches_across_clips_and_gated_clips_are_left_alone() -> None:
     detector = _Dark()
     scored = segment()
+    scored.clips = with_noise(scored.clips)
     text_scorer(detector, batch=4).run(scored.clips)
     assert detector.calls == [4, 2]
     for clip in scored.clips[:2]:
@@ -126,7 +132,7 @@ def test_text_is_scored_in_batches_across_clips_and_gated_clips_are_left_alone()
 
 def test_a_clip_that_cannot_be_scored_does_not_cost_the_others_their_score() -> None:
     mixed = segment()
-    mixed.clips[0].frames[1] = np.zeros_like(mixed.clips[0].frames[1])
+    mixed.clips = with_noise(mixed.clips, black_in=0)
     text_scorer(_Dark()).run(mixed.clips)
     assert mixed.clips[0].row["text_area_error"] == mixed.clips[0].row["watermark_error"] == "black"
     assert "text_area" not in mixed.clips[0].row
@@ -149,12 +155,12 @@ class _Fragile(BuiltIn):
         return [[0.5] for _ in clips]
 
 
-def test_an_exception_is_the_reason_of_its_clip_alone_and_frames_go_when_nothing_needs_them() -> None:
+def test_an_exception_is_the_reason_of_its_clip_alone() -> None:
     sent = segment()
     note = {"source_id": sent.source_id, "index": 4}
     block = pa.concat_tables([message("segment", "x", note, pack(sent)), message("report", "x", {"row": {}})])
     tasks = [Task(_Fragile(), _Fragile.columns, {})]
-    kept = ScorerActor(tasks, key_frames=True)(block)
+    kept = ScorerActor(tasks)(block)
     (_, _, answer, clips), (kind, *_) = messages(kept)
     assert kind == "report"
     assert clips is not None
@@ -166,14 +172,3 @@ def test_an_exception_is_the_reason_of_its_clip_alone_and_frames_go_when_nothing
     assert scored[2].row["nsfw_model"] is None  # stopped by a gate
     assert answer["timings"].keys() == {"images_s"}
     assert answer["warnings"] == ["called with 2", "called with 1", "called with 1"]
-    assert len(scored[0].frames) == 3
-    assert scored[0].small is None
-    dropped = ScorerActor(tasks, small_frames=True)(block)
-    clips = messages(dropped)[0][3]
-    assert clips is not None
-    first = unpack(sent.source_id, 4, clips).clips[0]
-    assert first.frames == []
-    assert sent.clips[0].small is not None
-    assert first.small is not None
-    assert np.array_equal(first.small[0], sent.clips[0].small[0])
-    assert np.array_equal(first.small[1], sent.clips[0].small[1])

@@ -26,7 +26,7 @@ def test_a_film_of_any_name_is_curated_once(tmp_path: Path, name: bytes) -> None
     (films / os.fsdecode(b"text-" + name)).write_bytes(b"This is no film.\n" * 100)
     todo = [uri for uri, _ in survey(gather(find_sources([str(films)])), dataset).todo()]
     committer = Committer(dataset)
-    for part in SourceActor(SourceSettings(min_s=1.0, motion=False), 60.0)(pa.table({"uri": todo})):
+    for part in SourceActor(SourceSettings(min_s=1.0), 60.0)(pa.table({"uri": todo})):
         ((kind, uri, note, _),) = messages(part)
         if kind == "report":
             committer.report(uri, note["row"], note["segments"])

@@ -8,6 +8,7 @@ import pytest
 
 from curation.dataset import telemetry
 from curation.source import SourceSettings
+from tests.curation.inspected import inspector
 from tests.media import small_bikes
 from workers.source import SourceActor
 from workers.writer import WriterActor
@@ -21,7 +22,10 @@ def test_one_video_is_one_trace_through_the_graph(tmp_path: Path, monkeypatch: p
     monkeypatch.delenv("OTEL_EXPORTER_OTLP_ENDPOINT", raising=False)
     telemetry._tracer.cache_clear()
     uris = [str(small_bikes()), str(tmp_path / "missing.mp4")]
-    actor, writer = SourceActor(SourceSettings(min_s=1.0, max_s=4.0), 600), WriterActor(str(tmp_path / "out"))
+    actor, writer = (
+        SourceActor(SourceSettings(min_s=1.0, max_s=4.0), 600, inspector()),
+        WriterActor(str(tmp_path / "out")),
+    )
     for uri in uris:
         for part in actor(pa.table({"uri": [uri]})):
             writer(part)

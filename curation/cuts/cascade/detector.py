@@ -23,7 +23,6 @@ from curation.cuts.cascade.judge import CONTEXT, Transition
 from curation.cuts.cut import MIN_CONFIDENCE, Cut, Seen, cut_time_s, unseen
 from curation.cuts.pairs import thumb
 from curation.errors import CannotDecode
-from curation.video.decode import SKIPS
 from curation.video.frames import FilmFrames
 from curation.video.info import VideoInfo
 
@@ -65,15 +64,10 @@ class LearnedDetector:
         """The cuts, and the candidates that were rejected."""
         film = frames or FilmFrames(info)
         decoded = film.decoded_frames
-        cuts, rejected = self._search(info, film, seen, keep_small=frames is not None)
+        cuts, rejected = self._examine(info, film.every(), seen)
         if film.decoded_frames == decoded:
             raise CannotDecode("no_frames", f"{info.path}: not one frame could be decoded")
         return _joined([cut for cut in cuts if not _mends(info, film, cut)]), rejected
-
-    def _search(
-        self, info: VideoInfo, film: FilmFrames, seen: Seen, *, keep_small: bool
-    ) -> tuple[list[Cut], list[Cut]]:
-        return self._examine(info, every_frame(film, keep_small=keep_small), seen)
 
     def _examine(
         self, info: VideoInfo, frames: Iterable[tuple[int, VideoFrame]], seen: Seen
@@ -86,14 +80,6 @@ class LearnedDetector:
             rejected += [_cut(info, chunk, each) for each in unsure if chunk.owns(each)]
             seen(int(chunk.numbers[-1]) / info.frames)
         return cuts, rejected
-
-
-def every_frame(frames: FilmFrames, *, keep_small: bool = False) -> Iterator[tuple[int, VideoFrame]]:
-    """The detector's decoding pass."""
-    info = frames.info
-    skip = np.full(info.frames, SKIPS.index("nothing"), np.int8)
-    # A job's scores share this pass, and those of damage read single pixels, so every frame is deblocked.
-    return frames.draft(np.arange(info.frames), skip, keep_small=keep_small, loop_filter=True)
 
 
 def _joined(cuts: list[Cut]) -> list[Cut]:

@@ -30,7 +30,7 @@ Chunk = tuple[np.ndarray, np.ndarray, bool]
 """Frame numbers (N,), thumbs (N, THUMB_BYTES), and whether the stretch of consecutive frames ends here."""
 
 
-def chunks(info: VideoInfo, film: FilmFrames, *, keep_small: bool) -> Iterator[Chunk]:
+def chunks(info: VideoInfo, film: FilmFrames) -> Iterator[Chunk]:
     """The whole video in overlapping chunks, from one pass."""
     skipped = "nothing" if info.frames < LEAST_FPS * info.duration_s else "nonref"
     skip = np.full(info.frames, SKIPS.index(skipped), np.int8)
@@ -38,7 +38,7 @@ def chunks(info: VideoInfo, film: FilmFrames, *, keep_small: bool) -> Iterator[C
     most = max(CHUNK_FRAMES, round(2 * CONTEXT_S * info.frames / info.duration_s))
     numbers: list[int] = []
     thumbs: list[np.ndarray] = []
-    for number, frame in film.draft(np.arange(info.frames), skip, keep_small=keep_small):
+    for number, frame in film.draft(skip):
         if len(numbers) >= most:
             yield np.array(numbers), np.stack(thumbs), False
             shared = int(np.searchsorted(info.times_s[numbers], info.times_s[numbers[-1]] - CONTEXT_S))
@@ -108,7 +108,7 @@ class PaperDetector:
         """See `CutDetector`."""
         film = frames or FilmFrames(info)
         decoded = film.decoded_frames
-        found = self._examine(info, film, chunks(info, film, keep_small=frames is not None), seen)
+        found = self._examine(info, film, chunks(info, film), seen)
         if film.decoded_frames == decoded:
             raise CannotDecode("no_frames", f"{info.path}: not one frame could be decoded")
         return sorted(found, key=lambda cut: cut.frame)

@@ -5,13 +5,13 @@ from typing import Any
 
 from curation.scorers.base import BuiltIn
 from curation.scoring.column import Column, Words
-from curation.scoring.scorer import SOURCE, Audio, ClipInput
+from curation.scoring.scorer import INSPECT, Audio, ClipInput
 
 MODEL = "audio_levels"
 
 
 class Levels(BuiltIn):
-    stage = SOURCE
+    stage = INSPECT
     audio = Audio()
     columns = (
         Column(

@@ -8,9 +8,10 @@ from typing import Any
 import numpy as np
 
 from curation.errors import CannotScore
-from curation.scorers.base import BuiltIn
+from curation.scorers.base import Inspection
 from curation.scoring.column import Column, Words
-from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput
+from curation.scoring.scorer import SMALL_FRAMES, ClipInput
+from curation.weights.retired import OF_CLIP
 
 _FRAMES = 8
 _COLOR_STEP_PX = 4
@@ -19,10 +20,8 @@ _SLIGHT_DAMAGE = 0.4  # so little shows no certain grid, but still tells the wor
 _MARGIN = 0.01  # of a line, where the edge of a bar may remain
 
 
-class Damage(BuiltIn):
-    stage = SOURCE
+class Damage(Inspection):
     frames = replace(SMALL_FRAMES, whole=True)
-    needs_luma = True
     columns = (
         Column(
             "fine_detail",
@@ -59,28 +58,26 @@ class Damage(BuiltIn):
     )
 
     def model(self, column: Column) -> str:
-        return "block_damage@2" if column.name == "block_damage" else super().model(column)
+        return ("block_damage@2" if column.name == "block_damage" else super().model(column)) + OF_CLIP
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]
 
     def _score(self, clip: ClipInput) -> dict[str, float]:
         from curation.scorers.damage import _measures as measures
-        from curation.scorers.frames import frames_of
+        from curation.scorers.frames import without_bars
         from curation.scorers.overlays.bars import evenly
-        from curation.video.clip_frames import decoded_luma
 
-        seen = frames_of(clip)
-        rows, columns = (evenly(each, _FRAMES) for each in seen.lines or decoded_luma(clip.data).lines())
-        both = _as_lines(seen.inside_bars(rows)), _as_lines(seen.inside_bars(columns).mT)
+        rows, columns = evenly(clip.decoded.rows, _FRAMES), evenly(clip.decoded.columns, _FRAMES)
+        both = _as_lines(without_bars(clip, rows)), _as_lines(without_bars(clip, columns).mT)
         if any(not len(lines) or lines.shape[1] < _SHORTEST_PX for lines in both):
             raise CannotScore("too_small", "the image is hardly larger than a codec's block")
-        planes = seen.inside_bars(np.moveaxis(evenly(clip.frames, _FRAMES), -1, 0))
+        planes = without_bars(clip, np.moveaxis(evenly(clip.frames, _FRAMES), -1, 0))
         values = {
             "fine_detail": fmean(map(measures.fine_detail, both)),
             "real_scale": fmean(map(measures.real_scale, both)),
             "block_damage": measures.block_damage(*both),
-            "blended_frames": measures.blended_frames(seen.inside_bars(seen.run)),
+            "blended_frames": measures.blended_frames(without_bars(clip, clip.decoded.run)),
             "flat_color": measures.flat_color(planes[..., ::_COLOR_STEP_PX, ::_COLOR_STEP_PX].copy()),
         }
         certainty = min(map(measures.grid_certainty, both))

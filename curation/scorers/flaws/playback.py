@@ -3,15 +3,15 @@
 from collections.abc import Sequence
 from typing import Any
 
+from curation.clips.clean_range import clean_range
 from curation.errors import CannotScore
-from curation.scorers.base import BuiltIn
+from curation.scorers.base import Inspection
 from curation.scoring.column import Column, Words
-from curation.scoring.scorer import SOURCE, ClipInput
+from curation.scoring.scorer import ClipInput
+from curation.weights.retired import OF_CLIP
 
 
-class Playback(BuiltIn):
-    stage = SOURCE
-    needs_luma = True
+class Playback(Inspection):
     needs = ("picture_area", "crop_area")
     columns = (
         Column(
@@ -38,16 +38,18 @@ class Playback(BuiltIn):
         ),
     )
 
+    def model(self, column: Column) -> str:
+        return super().model(column) + OF_CLIP
+
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]
 
     def _score(self, clip: ClipInput) -> dict[str, Any]:
         from curation.scorers.flaws.ends import end_change
-        from curation.scorers.frames import frames_of
+        from curation.scorers.frames import scene_of, time_flaws_of
 
-        seen = frames_of(clip)
-        found, scene = seen.in_clean_range(clip.row).time_flaws, seen.scene(clip.row)
+        found, scene = time_flaws_of(clip, clean_range(clip.row)), scene_of(clip, clip.row)
         values = {"replayed": round(found.replayed, 4), "flicker": round(found.flicker, 3)}
-        if not seen.has_whole_run:
+        if not clip.decoded.has_whole_run:
             return values | {"end_change": CannotScore("too_long", "only the middle of a very long clip is examined")}
         return values | {"end_change": round(end_change(scene.run, scene.rate_fps), 2)}

@@ -7,13 +7,13 @@ from typing import Any
 import numpy as np
 
 from curation.errors import CannotScore
-from curation.scorers.base import BuiltIn
+from curation.scorers.base import Inspection
 from curation.scoring.column import Column, Words
-from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput
+from curation.scoring.scorer import SMALL_FRAMES, ClipInput
+from curation.weights.retired import OF_CLIP
 
 
-class Flaws(BuiltIn):
-    stage = SOURCE
+class Flaws(Inspection):
     frames = replace(SMALL_FRAMES, whole=True)
     columns = (
         Column(
@@ -37,7 +37,7 @@ class Flaws(BuiltIn):
     def model(self, column: Column) -> str:
         from curation.scorers.flaws.measures import NAME
 
-        return NAME
+        return NAME + OF_CLIP
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]

@@ -1,13 +1,13 @@
 """How much moves in a clip, from learned optical flow at 2 fps."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
 from curation.scorers.base import BuiltIn
 from curation.scorers.motion.scorer import FLOW_UNIT
 from curation.scoring.column import Column, Words
-from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, Frames
+from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context
 
 
 class LearnedFlow(BuiltIn):
@@ -31,9 +31,6 @@ class LearnedFlow(BuiltIn):
             ),
         ),
     )
-
-    def frames_with_models(self, choices: Mapping[str, Any]) -> Frames | None:
-        return SMALL_FRAMES if choices["flow"].implementation.source_frames else None
 
     def setup(self, context: Context) -> None:
         self._flow = context.models["flow"]

@@ -8,22 +8,13 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from curation.scorers.motion.camera import LABELS
-from curation.scorers.motion.coarse_flow import check_frames, grey_frames
-from curation.scorers.motion.path import CameraPath, Step, camera_path
+from curation.scorers.motion.path import CameraPath, Step
 
 NAME = "camera_network@2"
-SHORT_SIDE_PX = 128
-"""Of the frames at 2 fps on which the network is trained."""
 WEIGHTS = Path(__file__).with_name("camera.npz")
 
 _TINY = 0.005  # of the short side: smaller displacements are noise
 _SPEEDS = np.array([0.003, 0.01, 0.04])  # short sides per second, above which the time is counted
-
-
-def path_at_2_fps(frames: np.ndarray, times_s: np.ndarray) -> CameraPath:
-    """Estimate the path without the frames between these. Takes and raises what `CoarseMotion.score` does."""
-    check_frames(frames, times_s)
-    return camera_path(np.stack(grey_frames(frames, SHORT_SIDE_PX)), times_s)
 
 
 def label_and_confidence(path: CameraPath) -> tuple[str, float]:

@@ -13,7 +13,6 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from curation.scorers.frames import frames_of
 from curation.scorers.motion.coarse_flow import (
     FLOW_SHORT_SIDE_PX,
     LEVELS,
@@ -57,12 +56,11 @@ def _with_frames_between(clip: ClipInput) -> tuple[list[Frame], list[int]]:
 
     The run of a very long clip is only its middle. Before and after it, there are just the 2 fps frames.
     """
-    all_frames = frames_of(clip)
-    starts_s = all_frames.timing.edges_s[:-1]
+    starts_s = clip.decoded.edges_s[:-1]
     numbers = np.interp(clip.times, starts_s, np.arange(len(starts_s))).round().astype(int)
     sampled = grey_frames(clip.frames, FLOW_SHORT_SIDE_PX)
     by_number = dict(zip(numbers.tolist(), sampled, strict=True))
-    for number, frame in enumerate(all_frames.run, start=all_frames.run_start):
+    for number, frame in zip(clip.decoded.in_run, clip.decoded.run, strict=True):
         shown = clip.crop.cut(frame, (clip.row["width"], clip.row["height"])) if clip.crop else frame
         if shown.size:
             by_number[number] = np.asarray(cv2.resize(shown, sampled[0].shape[::-1]), np.uint8)

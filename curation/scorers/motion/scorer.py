@@ -2,16 +2,18 @@
 
 import copy
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Self
 
 import numpy as np
 import pyarrow as pa
 
-from curation.scorers.base import BuiltIn
+from curation.scorers.base import Inspection
 from curation.scorers.motion.camera import LABELS
 from curation.scoring.column import Column, Words, field
-from curation.scoring.scorer import SMALL_FRAMES, SOURCE, ClipInput, Context
+from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context
 from curation.weights.registry import with_hashes
+from curation.weights.retired import OF_CLIP
 
 FLOW_UNIT = "px of the 16-px field per 0.5 s"
 _FIT = (
@@ -32,12 +34,9 @@ _COLUMNS = {
 }
 
 
-class Motion(BuiltIn):
-    stage = SOURCE
-    frames = SMALL_FRAMES
-    needs_luma = True
+class Motion(Inspection):
+    frames = replace(SMALL_FRAMES, short_side=64)  # the size of the flow
     needs = ("motion_coarse",)  # the fit beside `camera` is of the same flow, so both are renewed together
-    batch = 1
     columns = (
         Column(
             "motion.coarse",
@@ -85,7 +84,7 @@ class Motion(BuiltIn):
         from curation.scorers.motion.coarse_flow import CoarseMotion
 
         models = {"camera": with_hashes(NAME, WEIGHTS), "motion.subject": "camera_path"}
-        return models.get(column.name, CoarseMotion.name if self._is_papers else "motion_coarse@2")
+        return models.get(column.name, CoarseMotion.name if self._is_papers else "motion_coarse@2") + OF_CLIP
 
     def setup(self, context: Context) -> None:
         from curation.scorers.motion.coarse_flow import CoarseMotion
@@ -103,12 +102,10 @@ class Motion(BuiltIn):
 
 def _path_values(clip: ClipInput) -> dict[str, Any]:
     """Return the columns that follow from the camera's path."""
-    from curation.scorers.frames import frames_of
-    from curation.scorers.motion._camera_label import label_and_confidence, path_at_2_fps
+    from curation.scorers.frames import scene_of
+    from curation.scorers.motion._camera_label import label_and_confidence
 
-    # A program that builds the input itself may give only the frames at 2 fps, or a row without the video's format.
-    has_scene = clip.luma and all(clip.row.get(name) for name in ("width", "height", "rate_fps"))
-    path = frames_of(clip).scene(clip.row).camera_path if has_scene else path_at_2_fps(clip.frames, clip.times)
+    path = scene_of(clip, clip.row).camera_path
     label, confidence = label_and_confidence(path)
     return {"camera": label, _CONFIDENCE.name: confidence, "motion_subject": round(path.subject_speed(), 3)}
 

@@ -3,7 +3,7 @@
 It finds faces of `HEIGHTS_PX`, and larger ones in the image at half the size, a quarter, and so on.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -45,31 +45,44 @@ def forward(ops: Operations, image: Any) -> Any:
 
 
 class FaceNetwork:
-    """Runs on one CPU thread."""
+    """Runs on one CPU thread, or on a GPU."""
 
-    def __init__(self, weights: Path = WEIGHTS) -> None:
+    def __init__(self, weights: Path = WEIGHTS, device: str = "cpu") -> None:
         graph = Graph(weights, LAYERS)
+        self._gpu = graph.on(device)
         # For any size: each shape of video has several, and compiling for one takes as long as searching a clip.
         image = openvino().opset13.parameter([1, 1, -1, -1], np.uint8)
         self._compiled = compiled(openvino().Model([forward(graph, graph.centred(image))], [image]), threads=1)
 
-    def find(self, frame: Luma) -> list[Face]:
-        """The likeliest first."""
-        faces: list[Face] = []
-        for face in sorted(self._candidates(frame), key=lambda face: -face.probability):
-            if all(face.box.within(box).area < _SAME * min(face.box.area, box.area) for box, _ in faces):
-                faces.append(face)
-        return faces
-
-    def _candidates(self, image: Luma) -> Iterator[Face]:
+    def find(self, frames: Luma) -> list[list[Face]]:
+        """Return the faces in each of (N, H, W) frames, the likeliest first."""
+        candidates: list[list[Face]] = [[] for _ in frames]
         scale = 1
-        while min(image.shape) >= USUAL_PX:
-            cells = self._compiled([image[None, None]])[0][0]
-            probabilities = 1 / (1 + np.exp(_RARITY - cells[0].clip(-20)))
-            for row, column in np.argwhere(probabilities > _POSSIBLE):
-                centre = CELL_PX * (cells[1:3, row, column] + (column, row))
-                half = USUAL_PX / 2 * np.exp(cells[3:, row, column])
-                edges = scale * np.concatenate([centre - half, centre + half])
-                yield Face(Rect(*edges.round().astype(int).tolist()), float(probabilities[row, column]))
-            image = cv2.resize(image, None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA)
+        while min(frames.shape[1:]) >= USUAL_PX:
+            for found, cells in zip(candidates, self._cells(frames), strict=True):
+                found += _faces_in(cells, scale)
+            frames = np.stack([cv2.resize(each, None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA) for each in frames])
             scale *= 2
+        return list(map(_distinct, candidates))
+
+    def _cells(self, images: Luma) -> Iterable[np.ndarray]:
+        if gpu := self._gpu:
+            return gpu.run(lambda x: [forward(gpu, x)], images[..., None])[0]
+        return (self._compiled([image[None, None]])[0][0] for image in images)
+
+
+def _faces_in(cells: np.ndarray, scale: int) -> Iterator[Face]:
+    probabilities = 1 / (1 + np.exp(_RARITY - cells[0].clip(-20)))
+    for row, column in np.argwhere(probabilities > _POSSIBLE):
+        centre = CELL_PX * (cells[1:3, row, column] + (column, row))
+        half = USUAL_PX / 2 * np.exp(cells[3:, row, column])
+        edges = scale * np.concatenate([centre - half, centre + half])
+        yield Face(Rect(*edges.round().astype(int).tolist()), float(probabilities[row, column]))
+
+
+def _distinct(candidates: list[Face]) -> list[Face]:
+    faces: list[Face] = []
+    for face in sorted(candidates, key=lambda face: -face.probability):
+        if all(face.box.within(box).area < _SAME * min(face.box.area, box.area) for box, _ in faces):
+            faces.append(face)
+    return faces

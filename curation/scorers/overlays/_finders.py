@@ -1,6 +1,6 @@
 """The finders of overlays and of flawed frames. They report what they see, and choose no crop and no range."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -33,7 +33,7 @@ class View:
         prediction, regions: what the network sees in `frames`.
         known: overlays that count as found.
         read_text: finds only lines whose characters can be read.
-        button_of_source: finds a phone's floating button in the frames of the whole video.
+        button_of_source: a phone's floating button in the frames of the whole video.
     """
 
     frames: Luma
@@ -44,7 +44,7 @@ class View:
     regions: Sequence[Region]
     known: Sequence[Overlay]
     read_text: FindText
-    button_of_source: Callable[[], Rect | None]
+    button_of_source: Rect | None
 
     @cached_property
     def corner_inset(self) -> Rect | None:
@@ -56,7 +56,7 @@ class View:
     def phone_controls(self) -> list[Rect]:
         """The floating button and the home bar of a phone's screen recording."""
         # The scene shows through the button, and least in the mean of the whole source.
-        button = floating_button(self.frames) or self.button_of_source()
+        button = floating_button(self.frames) or self.button_of_source
         return [box for box in (button, home_bar(self.frames)) if box]
 
     def overlay(self, box: Rect, probability: float, during: tuple[range, ...]) -> Overlay:

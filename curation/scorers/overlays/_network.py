@@ -1,13 +1,14 @@
 """The overlay network: a small U-Net from a frame's planes to a mask of overlays, and to kinds of clip.
 
-`forward` is the architecture for both training (PyTorch, in tests/networks) and scoring (OpenVINO, here).
+`forward` is the architecture for both training (PyTorch, in tests/networks) and scoring (OpenVINO on a CPU,
+and PyTorch on a GPU).
 """
 
 import functools
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,6 +16,9 @@ from numpy.typing import NDArray
 from curation.scorers.overlays._planes import PLANES
 from curation.scorers.overlays.bars import Luma
 from curation.scoring.openvino_cpu import compiled, openvino
+
+if TYPE_CHECKING:
+    from curation.scorers.overlays._torch_graph import TorchGraph
 
 WEIGHTS = Path(__file__).with_name("network.npz")
 KINDS = ("title_card", "screen_recording", "inset", "animated_still")
@@ -102,10 +106,11 @@ class Prediction:
 
 
 class Network:
-    """Runs on one CPU thread."""
+    """Runs on one CPU thread, or on a GPU."""
 
-    def __init__(self, weights: Path = WEIGHTS) -> None:
+    def __init__(self, weights: Path = WEIGHTS, device: str = "cpu") -> None:
         graph = Graph(weights, LAYERS)
+        self._gpu = graph.on(device)
 
         def for_size(height: int, width: int) -> Any:
             op = openvino().opset13
@@ -119,9 +124,13 @@ class Network:
 
     def predict(self, planes: list[Luma]) -> Prediction:
         """From `Planes.of_frame` of some frames."""
-        results = [self._compiled(*each.shape[:2])([each[None]]) for each in planes]
-        masks = np.concatenate([result[0] for result in results])
-        return Prediction(masks[:, 0], np.stack([result[1].ravel() for result in results]))
+        if gpu := self._gpu:
+            place = gpu.tensor(places(*planes[0].shape[:2]))
+            masks, kinds = gpu.run(lambda x: [each.sigmoid() for each in forward(gpu, x, place)], np.stack(planes))
+        else:  # a batch is no faster here
+            results = [self._compiled(*each.shape[:2])([each[None]]) for each in planes]
+            masks, kinds = (np.concatenate([result[output] for result in results]) for output in (0, 1))
+        return Prediction(masks[:, 0], kinds[..., 0, 0])
 
 
 class Graph:
@@ -131,6 +140,14 @@ class Graph:
         with np.load(weights) as stored:
             self._weights = {name: stored[name].astype(np.float32) for name in stored}
         self._layers, self._op = layers, openvino().opset13
+
+    def on(self, device: str) -> TorchGraph | None:
+        """Return the same network for a GPU; None for the CPU."""
+        if device == "cpu":
+            return None
+        from curation.scorers.overlays._torch_graph import TorchGraph  # torch takes seconds to import
+
+        return TorchGraph(self._weights, self._layers, INPUT_ZERO, device)
 
     def centred(self, image: Any) -> Any:
         """Return an 8-bit input as floats around zero."""

@@ -70,7 +70,7 @@ class Region:
 
 
 def find_regions(masks: Masks, frames: Luma, shared: Edges | None, picture: Rect, find_text: FindText) -> list[Region]:
-    """Return the regions of `masks`, which cover `picture` in each of the frames. `shared`: see `SourceLayout`."""
+    """Return the regions of `masks`, which cover `picture` in each of the frames. `shared`: see `Evidence`."""
     mean = _sharpened_mean(frames)
     wide = _wide_lines(mean, picture, find_text)
     marks = [] if shared is None else _shared_marks(masks, mean, shared, picture, find_text)

@@ -7,6 +7,7 @@ Some clips are too dark or too still to show their bars. They take the bars of t
 """
 
 import itertools
+from collections.abc import Sequence
 from typing import NamedTuple
 
 import cv2
@@ -32,6 +33,7 @@ _SMALLEST = 0.25  # of the frame, between bars that are not black; a phone's scr
 _OBJECT = 0.8  # of the side; a narrower image may be an object before a wall
 _OPEN = 0.05  # fraction of an image's rows that may be as plain as its bars
 _SEAM_PX = 3
+_SAME_BAR_PX = 2  # by which the seam of one bar varies from shot to shot
 _EDGE_PX = 4  # black edges up to so wide are too close to the frame's border for `_seams`
 _LIT = 0.5  # fraction of a line beside a black edge that must be clearly brighter
 _VISIBLE, _SHARP = 8, 0.15  # a sharp seam's step in levels, and the fraction of it that those behind it may have
@@ -88,8 +90,17 @@ def inside_bars(frames: Luma, of_source: Rect | None = None) -> Rect:
     return _inside_wide_bars(frames, of_source).within(_inside_black_edges(frames.max(axis=0)))
 
 
+def snapped(found: Rect, of_video: Rect, shape: Sequence[int]) -> Rect:
+    """Return a clip's image with its video's edges where the two nearly agree, so that all its shots get one size."""
+    edges = []
+    for own, its, border in zip(found, of_video, (0, 0, shape[1], shape[0]), strict=True):
+        is_same_bar = border not in (own, its) and abs(own - its) <= _SAME_BAR_PX
+        edges.append(its if is_same_bar else own)
+    return Rect(*edges)
+
+
 def exact_edges(picture: Rect, size: tuple[int, int], rows: Luma, columns: Luma) -> dict[str, float]:
-    """The image's edges at sharp bars, as fractions, from `ClipLuma.lines`. `picture` is in a frame of `size`."""
+    """The image's edges at sharp bars, as fractions, from lines of frames. `picture` is in a frame of `size`."""
     edges, views = {}, (rows, columns.mT, rows[..., ::-1], columns.mT[..., ::-1])
     for name, at, side, lines in zip(Rect._fields, picture, size * 2, views, strict=True):
         is_end, length = name in ("right", "bottom"), lines.shape[-1]

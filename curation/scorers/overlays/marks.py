@@ -50,7 +50,7 @@ def measure_subject(rgb: NDArray[np.uint8], row: Row) -> Subject:
     frames = np.stack([cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in rgb])
     size = np.tile(frames.shape[:0:-1], 2)
     image = Rect(*np.rint(_inside_bars(row) * size).astype(int).tolist())
-    found = (face for frame in evenly(frames, FACE_FRAMES) for face in _face_network().find(frame))
+    found = (face for faces in _face_network().find(evenly(frames, FACE_FRAMES)) for face in faces)
     faces = [np.append(box / size, probability).round(3).tolist() for box, probability in found]
     motion = np.zeros((_STORED_CELLS, _STORED_CELLS))
     if len(frames) > 1:

@@ -6,7 +6,6 @@ part of tests/benchmarks/clean_clips/clean.py.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import lru_cache, partial
 
 import cv2
 import numpy as np
@@ -16,13 +15,12 @@ from curation.scorers.overlays._face_network import Face, FaceNetwork
 from curation.scorers.overlays._finders import MATCHED, SUSPECTED_INSET, View, find_overlays, with_flawed_frames
 from curation.scorers.overlays._insets import has_straight_outline
 from curation.scorers.overlays._network import KINDS, Network, Prediction
-from curation.scorers.overlays._phone import floating_button
-from curation.scorers.overlays._planes import Edges, Planes, most_different, shared_edges, size_for
+from curation.scorers.overlays._planes import Edges, Planes, size_for
 from curation.scorers.overlays._regions import FindText, Region, find_regions, patches
 from curation.scorers.overlays._repair import CERTAIN, LIKELY, Overlay, Repair, Timeline, best_repair
 from curation.scorers.overlays._searched import AllFrames, searched_frames
 from curation.scorers.overlays._subject import framing_weights, subject_weights
-from curation.scorers.overlays.bars import Luma, Rect, evenly, inside_bars
+from curation.scorers.overlays.bars import Luma, Rect, evenly
 from curation.scorers.overlays.crop import Cropper, main_faces
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
@@ -33,27 +31,6 @@ _SURE_TEXT = 0.6
 _PURE_BLACK = 20  # gray levels; twice-converted black is 16
 _LARGEST_LOGO, _OFF_CENTRE = 0.5, 0.05  # of the image, and of its width
 _SMALLEST_CHECKED = 0.25  # of the image; `crop: auto` accepts no smaller crop
-
-
-@dataclass(frozen=True, eq=False)
-class SourceLayout:
-    """What a whole source shows: the image inside its bars, the detail that its shots share, and frames of them."""
-
-    picture: Rect
-    shared: Edges | None
-    frames: Luma | None = None
-
-    @property
-    def has_bars(self) -> bool:
-        return self.frames is not None and self.picture.area < self.frames[0].size
-
-
-def source_layout(frames: Luma) -> SourceLayout | None:
-    """From frames spread over the source; None without any."""
-    if not len(frames):
-        return None
-    different = most_different(frames)
-    return SourceLayout(inside_bars(different), shared_edges(different), different)
 
 
 @dataclass(frozen=True)
@@ -86,27 +63,29 @@ class Findings:
 class OverlaySearch:
     """Looks at clips of two frames or more. Without `ocr`, it misses text that the network is unsure of."""
 
-    def __init__(self, network: Network, *, ocr: bool = True) -> None:
-        self._network = network
+    def __init__(self, device: str = "cpu", *, ocr: bool = True) -> None:
+        """`device`: of the overlay and face networks. OCR runs on the CPU."""
+        self._network = Network(device=device)
         self._find_text: FindText = PPOCRTextArea(surely=_SURE_TEXT).boxes if ocr else _no_text
         self._read_text: FindText = FastTextArea(large=0, small_print=False).boxes if ocr else _no_text
-        self._face_network = FaceNetwork()
-        self._button_in = lru_cache(maxsize=1)(_button_of_source)  # the clips of a source come one after another
+        self._face_network = FaceNetwork(device=device)
 
     def search(
         self,
         frames: Luma,
         picture: Rect,
-        source: SourceLayout | None,
+        shared: Edges | None,
         timeline: Timeline | None = None,
         clip: AllFrames | None = None,
         known: Sequence[Overlay] = (),
         size_px: Sequence[float] = (0, 0),
+        button: Rect | None = None,
     ) -> Findings:
         """Find a clip's overlays and flawed frames, and choose the rectangle and the frames to keep.
 
         Args:
             picture: the image inside the bars.
+            shared, button: of the whole video; see `Evidence`.
             timeline: without one, nothing is trimmed.
             clip: gives more frames.
             known: overlays that count as found.
@@ -114,9 +93,8 @@ class OverlaySearch:
         """
         timeline = timeline or Timeline(np.arange(len(frames)), np.arange(len(frames) + 1.0))
         frames, timeline = searched_frames(frames, timeline, clip)
-        shared = source.shared if source else None
         prediction, regions = self.look(frames, shared, picture, range(len(frames)))
-        run, button = clip.run if clip else None, partial(self._button_in, source)
+        run = clip.run if clip else None
         view = View(frames, picture, timeline, run, prediction, regions, known, self._read_text, button)
         return self._repair(view, find_overlays(view), with_flawed_frames(view), shared, size_px)
 
@@ -183,8 +161,9 @@ class OverlaySearch:
     def _faces(self, view: View, found: Sequence[Overlay], may_crop: bool) -> list[Face]:
         """Return the faces of the scene: in several frames if a crop must spare them, and else in the middle one."""
         count, faces = len(view.frames), []
-        for at in evenly(np.arange(count), FACE_FRAMES) if may_crop else [count // 2]:
-            seen = [Face(box.within(view.picture), p) for box, p in self._face_network.find(view.frames[at])]
+        places = evenly(np.arange(count), FACE_FRAMES).tolist() if may_crop else [count // 2]
+        for at, in_frame in zip(places, self._face_network.find(view.frames[places]), strict=True):
+            seen = [Face(box.within(view.picture), p) for box, p in in_frame]
             faces += faces_of_scene(seen, _certain(found, int(view.timeline.numbers[at])))
         return faces
 
@@ -209,10 +188,6 @@ def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Rect]) -> list[Face
 
 def _no_text(image: np.ndarray) -> list[np.ndarray]:
     return []
-
-
-def _button_of_source(source: SourceLayout | None) -> Rect | None:
-    return None if source is None or source.frames is None else floating_button(source.frames)
 
 
 def _certain(overlays: Sequence[Overlay], frame: int | None = None) -> list[Rect]:

@@ -13,14 +13,16 @@ from curation.clips.clean_range import CleanRange, range_columns
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import CROP_SUBJECT
 from curation.errors import CannotDecode, CannotScore
-from curation.scorers.base import BuiltIn
+from curation.scorers.base import Inspection
 from curation.scoring.column import Column, Words, field
-from curation.scoring.scorer import SOURCE, ClipInput, Context
+from curation.scoring.scorer import ClipInput, Context
 from curation.weights.registry import with_hashes
+from curation.weights.retired import OF_CLIP
 
 if TYPE_CHECKING:
-    from curation.scorers.frames import ClipFrames, Scene
+    from curation.scorers.frames import Scene
     from curation.scorers.overlays._repair import Overlay, Timeline
+    from curation.scorers.overlays.bars import Rect
     from curation.scorers.overlays.overlays import Findings
 
 
@@ -54,9 +56,7 @@ WITHOUT_OCR = "+no-ocr"
 _SHORTEST_S = 1.0  # whatever `clips.min_s` is: the scores need two frames at 2 fps
 
 
-class Bars(BuiltIn):
-    stage = SOURCE
-    needs_luma = True
+class Bars(Inspection):
     version = 3
     columns = (
         Column(
@@ -69,17 +69,16 @@ class Bars(BuiltIn):
         ),
     )
 
+    def model(self, column: Column) -> str:
+        return super().model(column) + OF_CLIP
+
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        from curation.scorers.frames import box_columns, frames_of
+        from curation.scorers.frames import box_columns, picture_of
 
-        return [
-            box_columns(each.picture, each.sampled.shape[1:], "picture_area", "crop") for each in map(frames_of, clips)
-        ]
+        return [box_columns(picture_of(clip), clip.decoded.sampled.shape[1:], "picture_area", "crop") for clip in clips]
 
 
-class Overlays(BuiltIn):
-    stage = SOURCE
-    needs_luma = True
+class Overlays(Inspection):
     needs = ("picture_area",)
     version = 13
     columns = (
@@ -151,90 +150,121 @@ class Overlays(BuiltIn):
         ),
     )
 
-    def __init__(self, *, ocr: bool = True) -> None:
-        self._ocr = ocr
+    def __init__(self, *, ocr: bool = True, header_crop_limit: float | None = None) -> None:
+        """`header_crop_limit`: the job's `crop_limit`, if a crop is to begin where a header crop can."""
+        self._ocr, self._header_crop_limit = ocr, header_crop_limit
 
     def model(self, column: Column) -> str:
         from curation.scorers.overlays import _face_network, _network
 
-        model = with_hashes(super().model(column), _network.WEIGHTS, _face_network.WEIGHTS)
+        model = with_hashes(super().model(column), _network.WEIGHTS, _face_network.WEIGHTS) + OF_CLIP
         return model if self._ocr else model + WITHOUT_OCR
 
     def setup(self, context: Context) -> None:
-        from curation.scorers.overlays._network import Network
         from curation.scorers.overlays.overlays import OverlaySearch
 
-        self._search = OverlaySearch(Network(), ocr=self._ocr)
+        self._search = OverlaySearch(context.device, ocr=self._ocr)
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
         return [self._score(clip) for clip in clips]
 
     def _score(self, clip: ClipInput) -> Any:
-        from curation.scorers.frames import box_columns, frames_of
-        from curation.scorers.overlays.bars import Rect, exact_edges
+        from curation.scorers.frames import picture_of, scene_of
+        from curation.scorers.overlays.crop import aligned_columns
 
-        seen = frames_of(clip)
-        picture, (count, height, width) = seen.picture, seen.sampled.shape
+        frames, picture = clip.decoded, picture_of(clip)
+        count, height, width = frames.sampled.shape
         if count < 2:
             return CannotScore("too_short", "an overlay shows between two frames")
-        timeline = _timeline(seen)
-        found = self._findings(seen, timeline)
+        timeline = _timeline(clip)
+        found = self._findings(clip, timeline)
         covered = np.zeros((height, width), bool)
         for box in found.overlays:
             box.of(covered)[:] = True
-        left, top, right, bottom = picture  # a bar may end inside the next pixel
-        safe = Rect(left + (left > 0), top + (top > 0), right - (right < width), bottom - (bottom < height))
-        rectangle = found.rectangle.within(safe) if found.rectangle.area else found.rectangle
-        columns: dict[str, Any] = box_columns(rectangle, (height, width), "crop_area", "clean") | found.kinds
-        if rectangle.area and seen.lines:  # CLIP notices a needless margin of even 2 px
-            for name, at in exact_edges(picture, (width, height), *seen.lines).items():
-                if getattr(found.rectangle, name) == getattr(picture, name):
-                    columns[f"clean_{name}"] = at
-        if found.faces:
-            edges = zip(Rect._fields, found.faces, (width, height) * 2, strict=True)
-            columns |= {f"face_{name}": at / side for name, at, side in edges}
-        columns[CROP_SUBJECT] = found.subject
+        columns = _rectangle_columns(clip, found) | found.kinds | _range_columns(clip, timeline, found, found.frames)
+        columns |= {"overlay_area": picture.of(covered).mean(), "overlay_left": found.left}
         columns["overlay_boxes"] = _stored_boxes(found.possible, timeline, (width, height))
-        columns |= _range_columns(seen, timeline, found, found.frames)
-        if seen.has_whole_run and not seen.is_cut_already:
-            settled = _settled(found.frames, seen.scene({**clip.row, **columns}), timeline)
-            columns |= _range_columns(seen, timeline, found, settled)
+        if frames.has_whole_run and not clip.source.is_cut_already:
+            settled = _settled(found.frames, scene_of(clip, {**clip.row, **columns}), timeline)
+            columns |= _range_columns(clip, timeline, found, settled)
+        if self._header_crop_limit is not None:
+            row = {**clip.row, **columns}
+            row["true_fps"] = scene_of(clip, row).true_fps  # a clip with repeats is encoded anyway
+            columns |= aligned_columns(row, frames.sampled, self._header_crop_limit)
         try:
-            columns["animated_still"] = seen.scene({**clip.row, **columns}).stillness
+            columns["animated_still"] = scene_of(clip, {**clip.row, **columns}).stillness
         except CannotScore as too_short:
             columns["animated_still"] = too_short
-        return columns | {"overlay_area": picture.of(covered).mean(), "overlay_left": found.left}
+        return columns
 
-    def _findings(self, seen: ClipFrames, timeline: Timeline) -> Findings:
+    def _findings(self, clip: ClipInput, timeline: Timeline) -> Findings:
+        from curation.scorers.frames import picture_of, picture_px
         from curation.scorers.overlays._close_up import CloseUp
         from curation.scorers.overlays._earlier import earlier_overlays
         from curation.scorers.overlays._searched import AllFrames
+        from curation.scorers.overlays.bars import Rect
 
-        _, height, width = seen.sampled.shape
-        known = earlier_overlays(seen.job_findings, (width, height), timeline)
-        close_up = CloseUp(seen)
-        if seen.has_whole_run and close_up.shows_more:
+        frames, source, close_up = clip.decoded, clip.source, CloseUp(clip)
+        _, height, width = frames.sampled.shape
+        known = earlier_overlays(source.job_findings, (width, height), timeline)
+        if frames.has_whole_run and close_up.shows_more:
             with suppress(CannotDecode):  # the luma frames still say much
                 return close_up.findings(self._search, timeline, known)
-        all_frames = AllFrames(seen.run, seen.decode) if seen.has_whole_run else None
+        all_frames = AllFrames(frames.run, frames.gray) if frames.has_whole_run else None
+        button = Rect(*source.button) if source.button else None
         return self._search.search(
-            seen.sampled, seen.picture, seen.layout, timeline, all_frames, known, seen.picture_px
+            frames.sampled, picture_of(clip), source.shared, timeline, all_frames, known, picture_px(clip), button
         )
 
 
-def _timeline(seen: ClipFrames) -> Timeline:
+def _rectangle_columns(clip: ClipInput, found: Findings) -> dict[str, Any]:
+    from curation.scorers.frames import box_columns, picture_of
+    from curation.scorers.overlays.bars import Rect
+
+    picture, (_, height, width) = picture_of(clip), clip.decoded.sampled.shape
+    left, top, right, bottom = picture  # a bar may end inside the next pixel
+    safe = Rect(left + (left > 0), top + (top > 0), right - (right < width), bottom - (bottom < height))
+    rectangle = found.rectangle.within(safe) if found.rectangle.area else found.rectangle
+    columns: dict[str, Any] = box_columns(rectangle, (height, width), "crop_area", "clean")
+    if rectangle.area:  # CLIP notices a needless margin of even 2 px
+        for name, at in _exact_edges(clip, picture).items():
+            if getattr(found.rectangle, name) == getattr(picture, name):
+                columns[f"clean_{name}"] = at
+    if found.faces:
+        edges = zip(Rect._fields, found.faces, (width, height) * 2, strict=True)
+        columns |= {f"face_{name}": at / side for name, at, side in edges}
+    return columns | {CROP_SUBJECT: found.subject}
+
+
+def _exact_edges(clip: ClipInput, picture: Rect) -> dict[str, float]:
+    """Return the sharp edges of a clip's image. At a bar of its video, that decides, so that all its shots agree."""
+    from curation.scorers.overlays.bars import exact_edges
+
+    frames, source = clip.decoded, clip.source
+    _, height, width = frames.sampled.shape
+    own, edges = exact_edges(picture, (width, height), frames.rows, frames.columns), {}
+    for side, name in enumerate(picture._fields):
+        known = source.exact_edges if source.picture and source.picture[side] == picture[side] else own
+        if name in known:
+            edges[name] = known[name]
+    return edges
+
+
+def _timeline(clip: ClipInput) -> Timeline:
+    from curation.scorers.frames import time_flaws_of
     from curation.scorers.overlays._fades import dark_ranges
     from curation.scorers.overlays._repair import POSSIBLE_CUT, Timeline
 
-    timeline = Timeline(*seen.timing)
-    if seen.row.get(MANUAL_CROP[0]) is not None:  # a manual crop replaces the automatic repair
+    frames, source = clip.decoded, clip.source
+    timeline = Timeline(frames.numbers, frames.edges_s)
+    if clip.row.get(MANUAL_CROP[0]) is not None:  # a manual crop replaces the automatic repair
         return timeline
-    cuts = (each for each in seen.candidates or () if each.confidence > POSSIBLE_CUT)
-    timeline = timeline.with_flaws((range(each.start_frame, each.end_frame) for each in cuts), "a possible cut")
-    if seen.has_whole_run:
-        timeline = timeline.with_flaws(dark_ranges(seen.run), "black frames")
-        timeline = timeline._replace(flawed=(*timeline.flawed, *seen.time_flaws.flawed))
-    return timeline._replace(min_s=max(_SHORTEST_S, seen.min_s), after_s=seen.after_s)
+    cuts = (range(start, end) for start, end, confidence in source.candidates or () if confidence > POSSIBLE_CUT)
+    timeline = timeline.with_flaws(cuts, "a possible cut")
+    if frames.has_whole_run:
+        timeline = timeline.with_flaws(dark_ranges(frames.run), "black frames")
+        timeline = timeline._replace(flawed=(*timeline.flawed, *time_flaws_of(clip).flawed))
+    return timeline._replace(min_s=max(_SHORTEST_S, source.min_s), after_s=source.after_s)
 
 
 def _settled(frames: range, scene: Scene, timeline: Timeline) -> range:
@@ -246,7 +276,7 @@ def _settled(frames: range, scene: Scene, timeline: Timeline) -> range:
     return settled if timeline.duration_s(settled) >= timeline.min_s else frames
 
 
-def _range_columns(seen: ClipFrames, timeline: Timeline, found: Findings, frames: range) -> dict[str, Any]:
+def _range_columns(clip: ClipInput, timeline: Timeline, found: Findings, frames: range) -> dict[str, Any]:
     from curation.cuts.continuity import continuity
     from curation.scorers.flaws.measures import is_black
     from curation.scorers.overlays._repair import trim_reason
@@ -260,10 +290,10 @@ def _range_columns(seen: ClipFrames, timeline: Timeline, found: Findings, frames
         columns["clean_reason"] = "a possible transition"
     else:
         columns["clean_reason"] = trim_reason(found.frames, found.flawed, found.possible)
-    if seen.candidates is not None:
-        columns["clean_continuity"] = continuity(seen.candidates, frames.start, frames.stop)
-    if seen.has_whole_run:
-        columns["clean_black"] = float(is_black(seen.run[frames.start : frames.stop]).mean())
+    if clip.source.candidates is not None:
+        columns["clean_continuity"] = continuity(clip.source.candidates, frames.start, frames.stop)
+    if clip.decoded.has_whole_run:
+        columns["clean_black"] = float(is_black(clip.decoded.run[frames.start : frames.stop]).mean())
     return columns
 
 

@@ -304,7 +304,7 @@ def _retimed(parts: list[Row], footage: Footage) -> Row:
         "media_file": PRUNED if is_pruned else first["media_file"],
         # Its fraction of the bytes, which keeps `bits_per_pixel`. No offset: only `stored_parts` finds them.
         "media_size": sum(each["media_size"] for each in parts) * footage.frames // footage.stored_frames,
-    } | dict.fromkeys(("media_offset", "thumbnail_offset", "thumbnail_size"))
+    } | dict.fromkeys(("media_offset", "thumbnail_offset", "thumbnail_size", "evidence_offset", "evidence_size"))
     if footage.is_joined:
         used = _used(parts, footage)
         subjects = [each[CROP_SUBJECT] for each in used]

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator
 
 from curation.advice import Advised
-from curation.weights.retired import EARLIER_VERSIONS, Replaced, mixed_version
+from curation.weights.retired import EARLIER_VERSIONS, Replaced, mixed_version, plain_version
 from pipelines.catalog.scores.snapshot import Snapshot
 
 
@@ -38,5 +38,5 @@ def _mixed(scores: Snapshot, names: Collection[str]) -> Iterator[tuple[str, Repl
             continue
         models = scores.provenance(scores.score(score.name)).models
         if version := mixed_version(models):
-            total = models.total()
-            yield score.name, version, total - models[str(version.successor)], total
+            earlier = sum(count for model, count in models.items() if plain_version(model) != version.successor)
+            yield score.name, version, earlier, models.total()

@@ -60,8 +60,8 @@ def clip_thumbnail(
         except OSError as error:
             raise CannotDecode(*why(name, error)) from None
     from curation.clips.render import render_frames
-    from curation.source import THUMBNAIL_SHORT_SIDE_PX
     from curation.video.frames import jpeg
+    from curation.video.views import THUMBNAIL_PX
 
     start, end = (trim.start, trim.end) if trim else (0, footage.frames if footage else row["frames"])
     stored_id, frame = row["clip_id"], {"first": start, "middle": (start + end) // 2, "last": end - 1}[which]
@@ -70,7 +70,7 @@ def clip_thumbnail(
     part = next(each for each in stored_parts(row) if each["clip_id"] == stored_id)
     whole = plan_delivery({name: row[name] for name in ("width", "height", "frames")}, None)
     data, delivery = _stored_media(dataset, part), replace(whole, span=Stretch(frame, 1))
-    return jpeg(render_frames(data, delivery, short_side_px=THUMBNAIL_SHORT_SIDE_PX)[0])
+    return jpeg(render_frames(data, delivery, short_side_px=THUMBNAIL_PX)[0])
 
 
 def _stored_media(dataset: Dataset, row: Mapping[str, Any]) -> bytes:

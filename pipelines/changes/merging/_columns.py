@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.dataset.entries import MARK, TYPES
-from curation.dataset.schema import CLIPS, conformed, merged_schema
+from curation.dataset.schema import CLIPS, POINTERS, conformed, merged_schema
 from curation.dataset.segment import PRUNED
 from curation.scoring.column import SCORED_ON
 from pipelines.catalog.dataset import Dataset
@@ -19,7 +19,6 @@ from pipelines.store.missing_scores import written_columns
 
 _NEAR = "near_duplicate"
 NEAR_COLUMNS = (*written_columns([_NEAR]), "duplicate_of")
-_LOCATION = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
 _KINDS = {arrow: kind for kind, arrow in TYPES.items()}
 
 
@@ -101,7 +100,7 @@ class Combiner:
         if len(copies):
             copies = _aligned(copies, clips)
             clips = self._with_gaps_filled(clips, copies)
-            clips = _taken(clips, copies, _LOCATION, is_pruned & _valid(copies, "media_file"))
+            clips = _taken(clips, copies, POINTERS, is_pruned & _valid(copies, "media_file"))
         if len(earlier):
             earlier = _aligned(earlier, clips)
             for column in scores_in(self.schema):
@@ -113,7 +112,7 @@ class Combiner:
             clips = _taken(clips, earlier, NEAR_COLUMNS, _valid(earlier, "clip_id"))
             is_own = _true(pc.invert(pc.match_substring(earlier["media_file"], "/")))
             came_pruned = is_pruned & _true(pc.equal(earlier["media_file"], PRUNED))  # another part may have it now
-            clips = _taken(clips, earlier, _LOCATION, is_own & ~came_pruned)
+            clips = _taken(clips, earlier, POINTERS, is_own & ~came_pruned)
         return clips
 
     def _fields(self, column: str) -> list[str]:

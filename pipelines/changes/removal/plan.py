@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CLIPS, SIZES
 from curation.dataset.segment import PRUNED
 from curation.dataset.video_identity import NAMESAKE_SUFFIX, video_ids
 from curation.fetch.location import is_glob, without_query
@@ -47,7 +47,7 @@ from pipelines.store.unscored import current_sources
 
 _COLUMNS = (
     *("clip_id", "source_id", "source_uri", "duplicate_of"),
-    *("duration_s", "media_file", "media_size", "thumbnail_size"),
+    *("duration_s", "media_file", *SIZES),
 )
 _SHARDS_AT_ONCE = 256
 _ASKED = "(FROM asked)"
@@ -140,8 +140,8 @@ class Tables:
         return dict(Counter(self._stems[shard].rpartition("/")[0] for shard in found["shard"].to_pylist()))
 
     def bytes_by_tar(self) -> dict[str, int]:
-        """What the clips and thumbnails take in each file of `media/`, with their headers and padding."""
-        sizes = (f"coalesce(({name} + {2 * BLOCK - 1}) // {BLOCK}, 0)" for name in ("media_size", "thumbnail_size"))
+        """What the clips' members take in each file of `media/`, with their headers and padding."""
+        sizes = (f"coalesce(({name} + {2 * BLOCK - 1}) // {BLOCK}, 0)" for name in SIZES)
         sql = f"SELECT media_file, {BLOCK} * sum({' + '.join(sizes)}) FROM clips GROUP BY media_file"
         return dict(self._con.execute(sql).fetchall())
 
@@ -360,7 +360,7 @@ def _with_corrected(stored: pa.Table, origins: Mapping[str, str], corrections: C
 def totals(clips: pa.Table) -> tuple[int, float, int]:
     """Number, seconds and stored bytes of these clips."""
     stored = clips.filter(pc.field("media_file") != PRUNED)
-    size = sum(pc.sum(stored[name]).as_py() or 0 for name in ("media_size", "thumbnail_size"))
+    size = sum(pc.sum(stored[name]).as_py() or 0 for name in SIZES)
     return clips.num_rows, round(pc.sum(clips["duration_s"]).as_py() or 0.0, 6), size
 
 

@@ -17,7 +17,7 @@ import duckdb
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CLIPS, POINTERS, SIZES
 from curation.dataset.segment import PRUNED
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -133,7 +133,7 @@ def _prune(dataset: Dataset, con: duckdb.DuckDBPyConnection, files: list[str], s
 def _without_media(root: str, doomed: pa.Table, clips: pa.Table) -> pa.Table:
     gone = pc.is_in(clips["clip_id"], doomed["clip_id"])
     touched = media_of(clips.select(["media_file"]).filter(gone))  # the compaction may have packed them just now
-    for name in ("media_file", "media_offset", "thumbnail_offset", "thumbnail_size"):
+    for name in (name for name in POINTERS if name != "media_size"):
         field = CLIPS.field(name)
         values = pc.if_else(gone, pa.scalar(PRUNED if name == "media_file" else None, field.type), clips[name])
         clips = clips.set_column(clips.schema.get_field_index(name), field, values)
@@ -143,11 +143,11 @@ def _without_media(root: str, doomed: pa.Table, clips: pa.Table) -> pa.Table:
 # ----------------------------------------------------------------------------------------------------------------------
 # Which clips a prune may delete. DuckDB holds their ids, and spills to disk.
 
-_COLUMNS = ["clip_id", "source_id", "duration_s", "media_file", "media_size", "thumbnail_size"]
+_COLUMNS = ["clip_id", "source_id", "duration_s", "media_file", *SIZES]
 _IDS_AT_ONCE = 1 << 18
 _TOTALS = """
     SELECT count(*), round(coalesce(sum(duration_s), 0), 6),
-        coalesce(sum(media_size), 0) + coalesce(sum(thumbnail_size), 0)
+        coalesce(sum(media_size), 0) + coalesce(sum(thumbnail_size), 0) + coalesce(sum(evidence_size), 0)
     FROM doomed
 """
 _STAYING_BYTES = """

@@ -21,6 +21,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, PART
+from curation.clips.frames import ClipFrames
 from curation.clips.mask import MASKED_FROM, OVERLAY_BOXES, stored_mask
 from curation.dataset.large_columns import id_numbers
 from curation.errors import CannotDecode
@@ -31,7 +32,6 @@ from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.recurring import Example, Template, detail_of, learn_templates
 from curation.scorers.overlays.scorer import Overlays
 from curation.stored_records import parse_record
-from curation.video.clip_frames import sample_luma
 from pipelines.catalog.dataset import Dataset, check_is_dataset
 from pipelines.catalog.migrations.run import read_migrated
 from pipelines.catalog.outputs import removals, write_unless_removed
@@ -362,8 +362,8 @@ def _details(root: str, rows: Sequence[Row]) -> list[tuple[Row, Detail]]:
     dataset, details = Dataset(root), []
     for row in rows:
         with suppress(CannotDecode):  # its media may be pruned
-            frames, _ = sample_luma(clip_media(dataset, row), np.rint(TIMES_S * row["rate_fps"]).astype(int))
-            details += [(row, detail_of(frames))] if len(frames) else []
+            frames = ClipFrames(clip_media(dataset, row)).gray(np.rint(TIMES_S * row["rate_fps"]).astype(int))
+            details.append((row, detail_of(frames)))
     return details
 
 

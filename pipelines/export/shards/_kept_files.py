@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 
 from curation.clips.delivery import CONVERTED_CODEC, DISPLAY_TRANSFORM, TONE_MAPPED
 from curation.dataset.job_inputs import count_secrets
+from curation.dataset.schema import POINTERS
 from curation.errors import writing_scratch
 from curation.scorers.captions.scorer import ORIGINALS
 from curation.storage.storage import Storage
@@ -33,7 +34,7 @@ from workers.tasks import threads
 
 _ROWS_IN_MEMORY = 100_000
 _UNREAD = ("embedding", "fingerprint", "copy_signature")
-_LOCATION = ("place", "media_file", "media_offset", "thumbnail_offset", "thumbnail_size")
+_LOCATION = ("place", *(name for name in POINTERS if name != "media_size"))
 _NOT_IN_SAMPLES = (*_UNREAD, *RELATIVE, *ORIGINALS, *_LOCATION)
 
 

@@ -22,7 +22,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from curation.clips.delivery import COLUMNS, OutputFormat
-from curation.dataset.schema import CLIPS
+from curation.dataset.schema import CLIPS, POINTERS
 from curation.dataset.shard_listing import Entry
 from curation.rules.columns import DERIVED
 from curation.rules.repairs import limit_of, masks_overlays
@@ -53,7 +53,7 @@ from pipelines.export.shards._kept_files import (
     surveyed,
 )
 from pipelines.export.shards._samples import RELATIVE, EncodedCopy, Sample, SampleFormat, delivered, samples
-from pipelines.export.shards.keys import POINTERS, Keys, chosen_keys, recorded_keys
+from pipelines.export.shards.keys import Keys, chosen_keys, recorded_keys
 from pipelines.export.shards.layout import (
     GROUPS,
     ShardLimits,

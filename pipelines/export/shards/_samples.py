@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import duckdb
 
-from curation.clips.delivery import AS_STORED, FOR_SHARDS, SOURCE_BITS, Delivery, OutputFormat, plan_delivery
+from curation.clips.delivery import AS_STORED, FOR_SHARDS, Delivery, OutputFormat, plan_delivery
 from curation.clips.mask import MASK, mask_data
 from curation.dataset.job_inputs import JobInputs
 from curation.lists.text import without_controls
@@ -18,6 +18,7 @@ from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER, clip_caption
 from curation.scorers.transcript import writing
 from curation.storage.tars import member_bytes
 from curation.url_secrets import without_secrets
+from pipelines.catalog.migrations.outside import format_in_sample
 from pipelines.catalog.queries.clip_columns import delivered_values
 from pipelines.export.shards.keys import Keys
 from pipelines.export.shards.video_format import as_json
@@ -98,9 +99,7 @@ def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sa
                 row["header_crop"] = delivery.is_cropped and delivery.may_be_copied
             if format.masks:
                 row[MASK] = mask_data(delivery.mask)
-            video = format.video
-            if video.quality == "high" and row[SOURCE_BITS] is None:  # the default before 0.10, whose shards must stay
-                video = replace(video, quality=AS_STORED.quality)
+            video = format_in_sample(format.video, row)
             if video not in (FOR_SHARDS, AS_STORED):
                 row["shard_format"] = as_json(video)  # shards are rewritten when their JSON changes
             caption = without_secrets(without_controls(clip_caption(row) or ""))

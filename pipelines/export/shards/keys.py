@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 from curation.clips.correction import CORRECTION, MANUAL_CROP
 from curation.clips.delivery import CROP_SUBJECT, DISPLAY_TRANSFORM, ENCODING_COLUMNS
 from curation.clips.mask import MASK, MaskBox
-from curation.dataset.schema import CLIPS, CONTENT_ID
+from curation.dataset.schema import CLIPS, CONTENT_ID, POINTERS
 from curation.dataset.shard_listing import INDEX, SPLITS, TAR, inside
 from curation.fetch.content_credentials import SOURCE_TYPE
 from curation.rules.columns import DERIVED
@@ -27,7 +27,6 @@ from pipelines.export.kept import named_columns
 
 KEYS = "keys.json"
 """Beside the shards. index.json cannot hold them, because an interrupted export has none."""
-POINTERS = ("media_file", "media_offset", "media_size", "thumbnail_offset", "thumbnail_size")
 ADDED = (
     pa.field("decision", pa.string()),
     pa.field("crop_box", pa.list_(pa.int64())),

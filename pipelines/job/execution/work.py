@@ -6,14 +6,18 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from curation.clips.evidence import Evidence
 from curation.environment import SEGMENT_COPIES
 from curation.lists.numbers import write_bytes
 from curation.plural import plural
+from curation.rules.rules import Rule
 from curation.scoring.column import all_fields
-from curation.scoring.plan import Task, given_by
+from curation.scoring.plan import Task, by_stage, given_by
+from curation.scoring.scorer import INSPECT
 from pipelines.job.execution.workplace import Work
 from pipelines.spec import Spec
 from pipelines.spec.sections import Resources
+from workers.scoring import Inspector
 from workers.source import SourceActor
 from workers.stored import ScoreWriterActor, StoredClipActor
 from workers.writer import WriterActor
@@ -21,10 +25,15 @@ from workers.writer import WriterActor
 
 def on_sources(spec: Spec, tasks: Sequence[Task], output: str) -> Work:
     """Cut sources into clips, score and store them."""
-    settings = spec.settings_for(tasks, spec.gate_rules(), spec.crop_limit())
-    settings = replace(settings, job=_fingerprint(spec, tasks))
-    writer = (WriterActor, (output, os.environ.get(SEGMENT_COPIES)))
-    return Work((SourceActor, (settings, spec.resources.timeout)), tasks, settings.gates, writer)
+    settings, gates = replace(spec.source_settings(), job=_fingerprint(spec, tasks)), spec.gate_rules()
+    reader = (SourceActor, (settings, spec.resources.timeout, _inspector(tasks, gates, spec.crop_limit())))
+    return Work(reader, tasks, gates, (WriterActor, (output, os.environ.get(SEGMENT_COPIES))), spec.crop_limit())
+
+
+def _inspector(tasks: Sequence[Task], gates: Sequence[Rule], crop_limit: float | None) -> Inspector | None:
+    return (
+        None if INSPECT in by_stage(tasks) else Inspector([each for each in tasks if each.in_reader], gates, crop_limit)
+    )
 
 
 def _fingerprint(spec: Spec, tasks: Sequence[Task]) -> str:
@@ -44,10 +53,12 @@ def _fingerprint(spec: Spec, tasks: Sequence[Task]) -> str:
 def on_clips(spec: Spec, tasks: Sequence[Task], dataset: str, crop_limit: float | None) -> Work:
     """Fetch stored clips and store their new columns. If a gate looks at one of these, the gates are applied anew."""
     gated = any(name.replace(".", "_") in given_by(tasks) for name in spec.gates)
-    settings = spec.settings_for(tasks, spec.gate_rules() if gated else (), crop_limit)
+    gates = spec.gate_rules() if gated else ()
     columns = [field.name for task in tasks for column in task.columns for field in all_fields(column)]
-    writer = (ScoreWriterActor, (dataset, columns + ["gate"] * gated))
-    return Work((StoredClipActor, (dataset, settings)), tasks, settings.gates, writer)
+    finds_crops = not {"picture_area", "crop_area"}.isdisjoint(columns)
+    of_job = Evidence(min_s=spec.clips.min, is_cut_already=spec.cuts.detector == "off") if finds_crops else None
+    reader = (StoredClipActor, (dataset, _inspector(tasks, gates, crop_limit), of_job))
+    return Work(reader, tasks, gates, (ScoreWriterActor, (dataset, columns + ["gate"] * gated)), crop_limit)
 
 
 def why_failed(outcome: str, resources: Resources, item: str) -> str:

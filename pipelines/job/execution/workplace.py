@@ -17,8 +17,8 @@ from curation.machine import total_memory, workers_in_memory
 from curation.plural import plural
 from curation.rules.rules import Rule
 from curation.scorers.base import BuiltIn
-from curation.scoring.plan import Task, by_stage, uses
-from curation.scoring.scorer import KEY_FRAMES, SMALL_FRAMES, SOURCE
+from curation.scoring.plan import Task, by_stage
+from curation.scoring.scorer import INSPECT
 from curation.storage.segment_copies import keeping_copies
 from curation.storage.storage import TEMPORARY_PREFIX
 from curation.watchdog import Limits
@@ -79,12 +79,13 @@ class Work:
     tasks: Sequence[Task]
     gates: Sequence[Rule]
     writer: tuple[type, tuple[Any, ...]]
+    crop_limit: float | None = None
 
     def stages(self, spec: Spec, pools: Pools, threads: int | None = None) -> list[Stage]:
         """`threads`: of each scoring stage; by default as many as its actors have CPUs."""
         balanced = sized_by_cost(spec, self.tasks, pools)
         limits = Limits(spec.resources.timeout, spec.resources.memory)
-        weights = _weights([task for task in self.tasks if task.stage == SOURCE])
+        weights = _weights([task for task in self.tasks if task.in_reader])
         if spec.cuts.detector == "transnetv2" and issubclass(self.reader[0], SourceActor):
             weights += (TRANSNETV2,)
         stages = [Stage("source", *self.reader, pools.source, "source" in balanced, limits, weights=weights)]
@@ -98,19 +99,15 @@ class Work:
         return [*stages, Stage("writer", *self.writer, pools.writer, "writer" in balanced, limits)]
 
     def _scoring(self, spec: Spec, name: str, pool: Pool, threads: int | None) -> Stage:
-        groups = by_stage(self.tasks)
-        tasks, later_names = groups[name], list(groups)[list(groups).index(name) + 1 :]
-        later = [task for each in later_names for task in groups[each]]
-        has_gpu = bool(pool.gpus or pool.footprint)
+        tasks, has_gpu = by_stage(self.tasks)[name], bool(pool.gpus or pool.footprint)
         device = "cuda" if pool.gpus else "auto" if has_gpu else "cpu"
-        frames = uses(later, KEY_FRAMES), uses(later, SMALL_FRAMES)
-        arguments = (tasks, self.gates, *frames, device, threads or max(1, int(pool.cpus)))
+        arguments = (tasks, self.gates, self.crop_limit, device, threads or max(1, int(pool.cpus)))
         stage = Stage(name, ScorerActor, arguments, pool, key=workers_of(spec, tasks)[0], weights=_weights(tasks))
         if has_gpu or asks_server(tasks):
             prefetch_threads = max(_PREFETCH_THREADS, math.ceil(pool.cpus))
             stage = replace(stage, asks_server=asks_server(tasks), servers=followed_servers(spec, tasks, pool))
             return replace(stage, batch=_batch(tasks, has_gpu), wait_s=_GPU_WAIT_S, prefetch_threads=prefetch_threads)
-        if name == "text":  # on a CPU the detectors take one frame at a time
+        if name in (INSPECT, "text"):  # on a CPU their networks take one frame at a time
             return stage
         return replace(stage, batch=_batch(tasks), wait_s=_CPU_WAIT_S)
 
@@ -353,7 +350,7 @@ def local_suffices(pools: Pools, size: float, large_models: bool, cpus: float = 
 
 
 def _loads_large_model(task: Task) -> bool:
-    return getattr(task.scorer, "loads_model", bool(task.choices) and task.stage != "text")
+    return getattr(task.scorer, "loads_model", bool(task.choices) and task.stage not in (INSPECT, "text"))
 
 
 def _has_slow_model(task: Task) -> bool:

@@ -8,6 +8,7 @@ from itertools import groupby
 from curation.plural import plural
 from curation.scorers.built_in import SCORERS
 from curation.scoring.plan import Task, by_stage
+from curation.scoring.scorer import INSPECT
 from curation.weights.implementations import LOCAL_CAPTIONER
 from pipelines.job.resources.placement import Footprint
 from pipelines.spec import Spec
@@ -91,7 +92,7 @@ class Demand:
 def demand_of(stage: str, pool: Pool, is_balanced: bool) -> Demand:
     """Return the demand of a stage before anything is measured."""
     least, most = (1, math.inf) if is_balanced else pool.between or (pool.actors, pool.actors)
-    is_counted = stage in ("source", "text") and least > 1  # these keep their CPUs busy, unlike models that wait
+    is_counted = stage in ("source", INSPECT, "text") and least > 1  # they keep their CPUs busy, and models wait
     shares_cpus = (pool.cpus <= 1 and not is_counted) or (stage == "source" and is_balanced)
     gpus = 0.0 if pool.footprint else pool.gpus
     return Demand(pool.cpus, 0.0, gpus, pool.footprint, least, most, shares_cpus=shares_cpus)

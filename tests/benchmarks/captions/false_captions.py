@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 
+from curation.clips.frames import reduced
 from curation.scorers.captions.captioners import Captioners
 from curation.scoring.scorer import KEY_FRAMES, ClipInput
-from curation.video.clip_frames import reduced
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.weights.registry import choose, load

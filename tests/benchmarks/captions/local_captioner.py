@@ -20,9 +20,9 @@ import numpy as np
 import torch
 
 from curation.scorers.captions.local import finished, question
-from curation.scoring.finished_clip import FinishedClip
 from curation.weights.registry import choose, load
 from tests.benchmarks.harness import new_parser, timed
+from tests.curation.inspected import showing
 from tests.curation.scorers.loaded_models import Scorers
 
 MODEL = "HuggingFaceTB/SmolVLM2-500M-Video-Instruct"
@@ -92,7 +92,7 @@ class Benchmark:
 
     def _captioned(self, videos: list[Path]) -> tuple[list[dict[str, Any]], float]:
         """Rows, and CPU seconds a clip for both captions together."""
-        clips = [FinishedClip({"duration_s": 2.0}, b"", b"", self._frames(video)) for video in videos]
+        clips = [showing({"duration_s": 2.0}, self._frames(video)) for video in videos]
         stage = our_stage()
         with timed() as cost:
             stage.run(clips)

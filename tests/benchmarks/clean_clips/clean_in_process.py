@@ -10,10 +10,9 @@ from curation.rules.columns import BUILT_IN
 from curation.rules.matching import breaks
 from curation.rules.rules import Rule, parse_rules
 from curation.rules.sampling_rules import COPIES
-from curation.scoring.runner import in_this_process
-from curation.scoring.scorer import Context
 from curation.source import SourceStage
 from pipelines.spec import parse_spec
+from workers.scoring import ScorerActor
 
 
 class Clean:
@@ -21,16 +20,15 @@ class Clean:
 
     def __init__(self) -> None:
         spec = parse_spec({"input": {"uris": ["."]}, "decision": {"crop": "auto"}}, "the benchmark")
-        self._source = SourceStage(spec.settings_for(spec.scoring_tasks(), spec.gate_rules(), spec.crop_limit()))
-        (text,) = (task for task in spec.scoring_tasks() if task.stage == "text")
-        self._text = in_this_process(text, Context(), {})
+        self._source = SourceStage(spec.source_settings(), is_inspected=True)
+        self._inspect = ScorerActor(spec.scoring_tasks(), spec.gate_rules(), spec.crop_limit())
         rules = {name: rule for name, rule in presets.read("clean")["rules"].items() if name != COPIES}
         self._rules = parse_rules({"rules": rules, "crop": "auto"}).rules
 
     def clips(self, path: Path) -> list[dict[str, Any]]:
         """Return the rows of a video's clips, each with the `reasons` that drop it."""
         clips = [clip for part in self._source.run(path) if isinstance(part, Segment) for clip in part.clips]
-        self._text.run(clips)
+        self._inspect.apply(clips)
         for clip in clips:
             clip.row["reasons"] = self.reasons(clip.row)
         return [clip.row for clip in clips]

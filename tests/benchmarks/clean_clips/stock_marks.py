@@ -13,10 +13,10 @@ from pathlib import Path
 import numpy as np
 
 import clipmill
+from curation.clips.frames import ClipFrames
 from curation.clips.mask import stored_mask
 from curation.scorers.overlays.agencies import agency_mark
 from curation.scorers.overlays.bars import inside_bars
-from curation.video.clip_frames import sample_luma
 from curation.video.probe import probe
 from tests.benchmarks.clean_clips.clean_labels import MAX_CLIPS, Labels, find_videos
 from tests.benchmarks.harness import find_listed, new_parser, print_table, read_list
@@ -31,7 +31,7 @@ def is_mistaken(path: Path, video: Labels) -> bool:
     """Whether a template matches any of a video's labelled clips."""
     times_s, data = probe(path).times_s, path.read_bytes()
     for start_s, end_s in (label["span_s"] for label in video["clips"][:MAX_CLIPS]):
-        frames, _ = sample_luma(data, np.searchsorted(times_s, np.arange(start_s + 0.1, end_s, 0.5)[:7]))
+        frames = ClipFrames(data).gray(np.searchsorted(times_s, np.arange(start_s + 0.1, end_s, 0.5)[:7]))
         if agency_mark(frames, inside_bars(frames)):
             return True
     return False

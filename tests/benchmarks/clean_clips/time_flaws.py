@@ -19,11 +19,10 @@ import numpy as np
 
 from curation.scorers.flaws.in_time import time_flaws
 from curation.scorers.flaws.ranges import runs_of
-from curation.video.frames import FilmFrames
-from curation.video.luma import ClipLuma
 from curation.video.probe import probe
 from tests.benchmarks.clean_clips import clean_labels as labels
 from tests.benchmarks.harness import new_parser, print_table
+from tests.curation.inspected import part_of_video
 
 _SHORT_SIDE_PX, _LEAST_S, _MOST_S = 270, 2.5, 4.0
 _LEFT_S, _HARM_S, _EDGE_S = 0.2, 10.0, 0.03
@@ -109,10 +108,7 @@ def _delivered(path, spans_s):
     info = probe(Path(path))
     for start_s, end_s in spans_s:
         shown = np.flatnonzero((info.times_s >= start_s) & (info.times_s < end_s))
-        luma = ClipLuma(info, shown, info.pts[shown[[0, -1]]])
-        for number, frame in FilmFrames(info).exact(shown):
-            luma.see(number, frame)
-        run, fps = luma.frames()[1], (len(shown) - 1) / np.ptp(info.times_s[shown])
+        run, fps = part_of_video(info, shown[0], shown[-1] + 1).run, (len(shown) - 1) / np.ptp(info.times_s[shown])
         is_clean = np.ones(len(run), bool)
         for flaw in time_flaws(run, fps).flawed:
             is_clean[flaw.frames.start : flaw.frames.stop] = False

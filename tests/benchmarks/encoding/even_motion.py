@@ -38,7 +38,8 @@ def main() -> None:
         info = probe(path)
         size, rate = best(info.display_size, 832 * 480, 16), round(1 / np.diff(info.times_s).mean())
         assert size is not None
-        frames = [each for _, each in FilmFrames(info).stream(size=size, numbers=info.frames // 2 + np.arange(41))]
+        video = FilmFrames(info)
+        frames = [video.shrunk(each, size) for _, each in video.at(info.frames // 2 + np.arange(41))]
         psnr = [
             [cv2.PSNR(true, made) for made in (a, cv2.addWeighted(a, 0.5, b, 0.5, 0), halfway(a, b))]
             for a, true, b in zip(frames[::2], frames[1::2], frames[2::2], strict=False)

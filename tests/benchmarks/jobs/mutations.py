@@ -176,9 +176,10 @@ class _Child:
 
 
 def _work(pipe: Connection) -> None:
-    from curation.source import SourceReport, SourceSettings, SourceStage
+    from curation.source import SourceReport, SourceSettings
+    from tests.curation.inspected import InspectingStage
 
-    stage = SourceStage(SourceSettings(min_s=0.5, max_s=2.0))
+    stage = InspectingStage(SourceSettings(min_s=0.5, max_s=2.0))
     pipe.send("up")
     while True:
         report = [part for part in stage.run(pipe.recv()) if isinstance(part, SourceReport)][-1]

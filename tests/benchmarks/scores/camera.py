@@ -16,16 +16,16 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.scorers.frames import Scene, part_of
-from curation.scorers.motion._camera_label import NAME, SHORT_SIDE_PX, label_and_confidence
+from curation.scorers.frames import Scene, without_bars
+from curation.scorers.motion._camera_label import NAME, label_and_confidence
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import CoarseMotion
-from curation.scorers.overlays.bars import inside_bars
-from curation.video.frames import FilmFrames
-from curation.video.luma import ClipLuma, collecting
+from curation.scoring.scorer import ClipInput
 from curation.video.probe import probe
+from curation.video.views import SMALL_PX
 from tests.benchmarks.clean_clips.clean_labels import find_videos
 from tests.benchmarks.harness import new_parser, timed
+from tests.curation.inspected import part_of_video, small_frames
 from tests.networks.videos import LISTS
 
 MODELS = {
@@ -39,7 +39,6 @@ def clips(folder: Path, part: str) -> Iterator[tuple[Scene, np.ndarray, np.ndarr
     tuning_clips = {video["sha256"]: video["clips"] for video in json.loads(LISTS["camera"].read_text())}
     for path, video in find_videos(folder, part).items():
         info = probe(Path(path))
-        frames = FilmFrames(info, small_short_side_px=SHORT_SIDE_PX)
         spans = [
             (*np.searchsorted(info.times_s, clip["span_s"]), [clip["camera"]])
             for clip in video["clips"]
@@ -47,14 +46,11 @@ def clips(folder: Path, part: str) -> Iterator[tuple[Scene, np.ndarray, np.ndarr
         ]
         for first, end, labels in spans or tuning_clips.get(video["sha256"], ()):
             if labels:
-                grid = frames.grid(2.0, int(info.pts[first]), int(info.pts[end - 1]) + 1)
-                luma = ClipLuma(info, np.arange(first, end), grid)
-                with collecting(frames, [luma]):
-                    frames.prefetch(grid, np.zeros(0, np.int64), SHORT_SIDE_PX, loop_filter=True)
-                (pts, small), (sampled, run) = frames.small(grid), luma.frames()
-                run = part_of(run, inside_bars(sampled, None), sampled.shape[1:])
-                scene = Scene(sampled, run, info.times_s[first:][: len(run)], float(info.nominal_rate))
-                yield scene, small, pts * float(info.time_base), labels
+                frames = part_of_video(info, first, end)
+                small, times_s = small_frames(info, first + frames.numbers, SMALL_PX), frames.edges_s[frames.numbers]
+                clip = ClipInput(small, times_s, b"", {"width": info.width, "height": info.height}, decoded=frames)
+                run = without_bars(clip, frames.run)
+                yield Scene(frames.sampled, run, frames.edges_s[:-1], float(info.nominal_rate)), small, times_s, labels
 
 
 def main() -> None:

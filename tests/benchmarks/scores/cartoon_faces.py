@@ -29,7 +29,7 @@ def tally(network: FaceNetwork, labelled: Labelled, least: float) -> tuple[int, 
     """Return a frame's faces, those that are found with more than this probability, and the false boxes."""
     boxes = [Rect(*edges) for edges in labelled.boxes.round().astype(int).tolist()]
     faces = [box for box, sure in zip(boxes, labelled.sure, strict=True) if sure and box.height >= HEIGHTS_PX[0]]
-    seen = [box for box, probability in network.find(labelled.frame) if probability > least]
+    seen = [box for box, probability in network.find(labelled.frame[None])[0] if probability > least]
     found = sum(any(_overlap(face, box) > _FOUND for box in seen) for face in faces)
     return len(faces), found, sum(all(_overlap(box, each) < _FALSE for each in boxes) for box in seen)
 

@@ -17,11 +17,11 @@ import numpy as np
 import torch
 from scipy.stats import spearmanr
 
-from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.weights.registry import choose, is_present, load
 from tests.benchmarks.clean_clips.clean_labels import find_videos
 from tests.benchmarks.harness import new_parser, timed
+from tests.curation.inspected import small_frames
 
 TEXTS = (
     "a person talks to the camera",
@@ -40,7 +40,7 @@ def sampled(path: str, span_s: Sequence[float], short_side_px: int, count: int) 
     first, last = span_s[0] + 0.05, min(span_s[1] - 0.05, span_s[0] + 6.5)
     wanted = np.linspace(first, last, count)
     nearest = np.abs(times[:, None] - wanted).argmin(0)
-    return FilmFrames(info, small_short_side_px=short_side_px).small(info.pts[nearest])[1]
+    return small_frames(info, nearest, short_side_px)
 
 
 def compared(name: str, items: Sequence[Any], *sides: Callable[[Any], Any], step: int = 8) -> list[np.ndarray]:

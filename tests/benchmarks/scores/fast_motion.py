@@ -14,16 +14,15 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from curation.scorers.frames import ClipFrames, frames_of
+from curation.clips.frames import ClipFrames
 from curation.scorers.motion import coarse_flow
 from curation.scorers.motion.scorer import Motion
-from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context, LumaFrames
-from curation.video.frames import FilmFrames
-from curation.video.luma import ClipLuma, collecting
+from curation.scoring.scorer import SMALL_FRAMES, ClipInput, Context
 from curation.video.probe import probe
 from model.world.corpus import FPS, SEEN, Shot
 from tests.benchmarks.clean_clips.clean_labels import find_videos
 from tests.benchmarks.harness import new_parser, print_table
+from tests.curation.inspected import part_of_video, small_frames
 
 SECONDS, MARGIN_S = 4, 0.1
 FAST, SLOW, TOLERANCE = 1.5, 0.5, 0.3
@@ -32,36 +31,30 @@ FAST, SLOW, TOLERANCE = 1.5, 0.5, 0.3
 def real_clips(folder: Path, part: str) -> Iterator[ClipInput]:
     for path, video in find_videos(folder, part).items():
         info = probe(path)
-        frames = FilmFrames(info, small_short_side_px=SMALL_FRAMES.short_side)
         for label in video["clips"]:
             start_s, end_s = label["span_s"]
             end_s = min(end_s - MARGIN_S, start_s + SECONDS)
-            shown = np.arange(*np.searchsorted(info.times_s, [start_s + MARGIN_S, end_s]))
-            grid = np.intersect1d(frames.grid(2.0), info.pts[shown])
-            if len(grid) < 2:
-                continue
-            luma = ClipLuma(info, shown, grid)
-            with collecting(frames, [luma]):
-                frames.prefetch(grid, [], None)
-            used, small = frames.small(grid)
-            times_s = (used - info.pts[shown[0]]) * float(info.time_base)
-            shared = ClipFrames(*luma.frames(), luma.timing(), {}, b"")
-            yield ClipInput(small, times_s, b"", {}, LumaFrames(shared.sampled, shared.run), {"frames": shared})
+            first, stop = np.searchsorted(info.times_s, [start_s + MARGIN_S, end_s])
+            frames = part_of_video(info, first, stop)
+            if len(frames.numbers) > 1:
+                small = small_frames(info, first + frames.numbers, SMALL_FRAMES.short_side)
+                yield ClipInput(small, frames.edges_s[frames.numbers], b"", {}, decoded=frames)
 
 
 def rendered_clip(shot: Shot) -> ClipInput:
     frames = shot.frames()
     run = np.stack(coarse_flow.grey_frames(frames, 96))  # as large as a job's run of a square video
     numbers = np.arange(0, len(frames), FPS // 2)
-    row = {"frames": len(frames), "duration_s": len(frames) / FPS}
-    return ClipInput(frames[numbers], numbers / FPS, b"", row, LumaFrames(run[numbers], run))
+    decoded = ClipFrames(b"")
+    decoded.run, decoded.numbers, decoded.edges_s = run, numbers, np.arange(len(frames) + 1) / FPS
+    return ClipInput(frames[numbers], numbers / FPS, b"", {}, decoded=decoded)
 
 
 def through_every_frame(clip: ClipInput) -> float:
-    frames = coarse_flow.grey_frames(clip.luma.run, coarse_flow.FLOW_SHORT_SIDE_PX)
+    frames = coarse_flow.grey_frames(clip.decoded.run, coarse_flow.FLOW_SHORT_SIDE_PX)
     pixels = np.dstack(np.indices(frames[0].shape, np.float32)[::-1])
     fields = []
-    for first, last in pairwise(frames_of(clip).timing.numbers):
+    for first, last in pairwise(clip.decoded.numbers):
         places = pixels.copy()
         for pair in pairwise(frames[first : last + 1]):
             flow = coarse_flow.farneback(*pair)
@@ -88,7 +81,7 @@ def main() -> None:
     for version, scorer in enumerate((Motion().as_paper(), Motion()), start=1):
         scorer.setup(Context())
         started = time.process_time()
-        scores = np.array([row["motion_coarse"] for row in scorer.score(clips)])
+        scores = np.array([scorer._measure(clip)["score"] for clip in clips])
         cost_ms = 1000 * (time.process_time() - started) / seconds
         close = np.count_nonzero(np.abs(scores[is_fast] / reference[is_fast] - 1) < TOLERANCE)
         of_shots = [row["motion_coarse"] for row in scorer.score(rendered)]

@@ -28,11 +28,11 @@ import torch
 
 from curation.scorers.motion.coarse_flow import PAIR_S, CoarseMotion, mean_flow_magnitude, reduce_field
 from curation.scoring.scorer import SMALL_FRAMES
-from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.weights.implementations import IMPLEMENTATIONS
 from curation.weights.registry import choose, is_present, load
 from tests.benchmarks.harness import new_parser, print_table, with_interval
+from tests.curation.inspected import small_frames
 
 _UNKNOWN = 1e9  # the set's files have larger values where there is no ground truth
 _TO_TORCHVISION = {
@@ -94,7 +94,7 @@ def models(raft_small: Path | None) -> Iterator[tuple[str, Any]]:
 def estimate(model: Any, video: Path) -> Estimate:
     info = probe(video)
     short_side = max(SMALL_FRAMES.short_side, getattr(model, "frame_short_side_px", 0))
-    _, frames = FilmFrames(info, small_short_side_px=short_side).small(info.pts)
+    frames = small_frames(info, range(info.frames), short_side)
     compute, flows = model._flow, []
 
     def recorded(*pair: Any) -> Any:

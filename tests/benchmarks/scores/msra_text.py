@@ -14,9 +14,9 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from curation.clips.frames import reduced
 from curation.scorers.text.text_area import union_mask
 from curation.scoring.scorer import KEY_FRAMES
-from curation.video.clip_frames import reduced
 from tests.benchmarks.harness import new_parser
 from tests.benchmarks.scores.clean_text import compare
 

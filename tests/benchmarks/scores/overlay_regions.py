@@ -14,12 +14,12 @@ from pathlib import Path
 
 import numpy as np
 
-from curation.scorers.overlays._network import Network
+from curation.scorers.overlays._planes import most_different, shared_edges
 from curation.scorers.overlays._regions import WEIGHTS, Region
 from curation.scorers.overlays._repair import CERTAIN
 from curation.scorers.overlays._searched import _EVEN
 from curation.scorers.overlays.bars import Rect, evenly, inside_bars
-from curation.scorers.overlays.overlays import OverlaySearch, source_layout
+from curation.scorers.overlays.overlays import OverlaySearch
 from tests.benchmarks.clean_clips import clean_labels
 from tests.benchmarks.harness import file_hash, new_parser
 from tests.networks.overlays.footage import FPS, VIDEOS, decoded
@@ -49,8 +49,8 @@ def labelled_regions(
 ) -> Iterator[tuple[Region, bool]]:
     """Each with whether it is a labelled overlay."""
     frames = decoded(path, max(clip["span_s"][1] for clip in clips))
-    layout = source_layout(evenly(frames, 48))
-    assert layout is not None
+    different = most_different(evenly(frames, 48))
+    shared, of_source = shared_edges(different), inside_bars(different)
     scale = np.tile(frames.shape[:0:-1], 2) / 100
     for clip in clips:
         first, stop = (math.ceil(time_s * FPS) for time_s in clip["span_s"])
@@ -60,8 +60,8 @@ def labelled_regions(
         true = [Rect(*(scale * box[:4]).round()) for name in ("logo", "subtitles") for box in clip.get(name, ())]
         unknown = [Rect(*(scale * box).round()) for box in clip.get("unknown", ())]
         labelled = Rect(*(scale * clip.get("inside_bars", clean_labels.WHOLE)).round())
-        picture = inside_bars(shown, layout.picture)
-        _, regions = search.look(shown, layout.shared, picture, range(len(shown)))
+        picture = inside_bars(shown, of_source)
+        _, regions = search.look(shown, shared, picture, range(len(shown)))
         for region in regions:
             if not _meets(region.box, [labelled]):  # text on the bars has no labels
                 continue
@@ -90,7 +90,7 @@ def main() -> None:
     parser = new_parser(__doc__)
     parser.add_argument("tuning", type=Path)
     parser.add_argument("training", type=Path)
-    options, search = parser.parse_args(), OverlaySearch(Network())
+    options, search = parser.parse_args(), OverlaySearch()
     regions, groups = [], []
     for path, clips in unseen_clips(options.tuning, options.training):
         for region, is_true in labelled_regions(search, path, clips) if clips else ():

@@ -27,9 +27,9 @@ import cv2
 import numpy as np
 from scipy import stats
 
+from curation.clips.frames import reduced
 from curation.scorers.embedding.clip_embeddings import caption_similarity
 from curation.scoring.scorer import KEY_FRAMES
-from curation.video.clip_frames import reduced
 from curation.weights.registry import choose, load
 from tests.benchmarks.harness import new_parser, print_table
 

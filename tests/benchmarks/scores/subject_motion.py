@@ -28,6 +28,7 @@ from curation.rules import presets
 from curation.scorers.motion.camera import LABELS
 from curation.source import SourceSettings, SourceStage
 from tests.benchmarks.harness import new_parser, print_table
+from tests.curation.inspected import InspectingStage
 from tests.curation.scorers.composed_shots import RATE_FPS, Subject, camera_path, composed, shaken
 
 AREAS = (0.15, 0.3, 0.45)
@@ -134,7 +135,7 @@ def main() -> None:
     for name in names:
         if not (folder / f"{name}.npy").exists():
             build(options.davis, name, [other for other in names if other != name] or names, folder)
-    stage = SourceStage(SourceSettings(detector="off", min_s=0.5))
+    stage = InspectingStage(SourceSettings(detector="off", min_s=0.5))
     show_composed(stage, names, folder)
     show_real(stage, names, folder)
 

@@ -14,14 +14,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 import av
+import cv2
 import numpy as np
 
 from curation.scorers.text.finder import TextFinder
 from curation.scorers.text.scorer import Text
 from curation.scoring.scorer import KEY_FRAMES, Context
-from curation.video.frames import FilmFrames
-from curation.video.luma import ClipLuma, collecting
+from curation.video.frames import FilmFrames, fitted
 from curation.video.probe import probe
+from curation.video.views import detail_size, luma
 from curation.weights.registry import choose
 from tests.benchmarks.harness import file_hash, new_parser, print_table, timed
 from tests.media import film_frames
@@ -69,11 +70,9 @@ def middle_frame(path: Path) -> Sample:
     info = probe(path)
     frames, keys = FilmFrames(info), np.flatnonzero(info.keyframe)
     number = keys[len(keys) // 2]
-    luma = ClipLuma(info, np.array([number]), np.zeros(0))
-    with collecting(frames, [luma]):
-        frames.prefetch(np.zeros(0, np.int64), [info.pts[number]], KEY_FRAMES.short_side)
-    ((_, exact),) = frames.full([info.pts[number]], short_side_px=KEY_FRAMES.short_side)
-    return Sample(exact, luma.key_frames()[0])
+    ((_, frame),) = frames.at([number])
+    gray = cv2.resize(luma(frame, info, detail_size(info)), fitted(info.display_size, min(detail_size(info))))
+    return Sample(frames.upright(frame, KEY_FRAMES.short_side), cv2.cvtColor(gray, cv2.COLOR_GRAY2RGB))
 
 
 def finder(name: str) -> TextFinder:

@@ -39,7 +39,6 @@ import numpy as np
 from curation.cuts import margins
 from curation.cuts.cascade import _extent, _transitions, verify
 from curation.cuts.cascade._passes import Content
-from curation.cuts.cascade.detector import every_frame
 from curation.cuts.cascade.judge import Transition
 from curation.cuts.continuity import continuity
 from curation.cuts.cut import MIN_CONFIDENCE, Cut
@@ -133,7 +132,7 @@ def read(path: Path, work: Path) -> tuple[np.ndarray, float]:
     cache = work / f"{zlib.crc32(path.read_bytes()):08x}.pickle"
     if not cache.exists():
         info = probe(path)
-        thumbs = np.stack([thumb(frame) for _, frame in islice(every_frame(FilmFrames(info)), MAX_FRAMES)])
+        thumbs = np.stack([thumb(frame) for _, frame in islice(FilmFrames(info).every(), MAX_FRAMES)])
         cache.write_bytes(pickle.dumps((thumbs, float(info.nominal_rate))))
     return pickle.loads(cache.read_bytes())
 
@@ -217,7 +216,8 @@ def delivered(video: Video) -> list[Frames]:
     left_out = margins.with_margins(cuts, candidates, frames, video.rate_fps, video.min_s)
     clips = between([(cut.start_frame, cut.end_frame) for cut in left_out], frames)
     clips = [(start, end) for start, end in clips if end - start >= video.min_s * video.rate_fps]
-    return [clip for clip in clips if continuity(candidates, *clip) >= MIN_CONTINUITY]
+    possible = [(each.start_frame, each.end_frame, each.confidence) for each in candidates]
+    return [clip for clip in clips if continuity(possible, *clip) >= MIN_CONTINUITY]
 
 
 def mistakes(video: Video) -> tuple[set, set, int]:

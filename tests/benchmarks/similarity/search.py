@@ -15,7 +15,7 @@ import numpy as np
 import torch
 
 from curation.scorers.duplicates.groups import clip_vectors
-from curation.source import KEY_SHORT_SIDE_PX
+from curation.scoring.scorer import KEY_FRAMES
 from curation.weights.registry import choose, load
 from tests.benchmarks.harness import find_listed, new_parser, read_list, timed
 
@@ -29,7 +29,7 @@ def frames(path: Path, times_s: list[float]) -> list[np.ndarray]:
         for number, frame in enumerate(container.decode(video=0)):
             shown = frame.time if frame.time is not None else number / 25
             if shown >= times_s[len(found)] - 1e-3:
-                scale = min(1.0, KEY_SHORT_SIDE_PX / min(frame.width, frame.height))
+                scale = min(1.0, KEY_FRAMES.short_side / min(frame.width, frame.height))
                 size = round(frame.width * scale), round(frame.height * scale)
                 picture = cv2.resize(frame.to_ndarray(format="rgb24"), size, interpolation=cv2.INTER_AREA)
                 found.append(picture)

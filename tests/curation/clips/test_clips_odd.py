@@ -159,7 +159,7 @@ def test_combed_film_is_deinterlaced_and_film_that_is_only_called_so_is_not(
 )  # fmt: skip
 def test_a_dataset_says_what_was_interlaced(tmp_path: Path, mode: Mode, scan: str, message: str) -> None:
     _broadcast(tmp_path / "film.ts", "interlace", "-c:v", "libx264", "-preset", "veryfast")
-    settings = SourceSettings(mode=mode, min_s=0.5, motion=False)
+    settings = SourceSettings(mode=mode, min_s=0.5)
     segment, report = SourceStage(settings).run(tmp_path / "film.ts")
     assert isinstance(segment, Segment)
     assert isinstance(report, SourceReport)

@@ -20,12 +20,12 @@ from curation.clips.plan import plan
 from curation.cuts import detector
 from curation.dataset.segment import Segment
 from curation.scoring.finished_clip import FinishedClip
-from curation.source import SourceReport, SourceSettings, SourceStage
-from curation.stored_clip import StoredClipStage
+from curation.source import SourceReport, SourceSettings
 from curation.video.probe import probe
 from curation.video.telecine import CYCLE, Field
 from tests.curation.clips.clip_proof import psnr, span
 from tests.curation.clips.film_info import is_vfr
+from tests.curation.inspected import InspectingStage, inspected_again
 from tests.media import Join, Shot, joined
 
 _SIZE = (160, 120)
@@ -118,7 +118,7 @@ def _prove(data: bytes, wanted: Sequence[VideoFrame]) -> None:
 
 
 def _curated(path: Path, **settings: object) -> tuple[list[FinishedClip], dict[str, object]]:
-    *segments, report = SourceStage(SourceSettings(min_s=0.5, **settings)).run(path)  # type: ignore[arg-type]
+    *segments, report = InspectingStage(SourceSettings(min_s=0.5, **settings)).run(path)  # type: ignore[arg-type]
     assert isinstance(report, SourceReport)
     return [clip for each in segments if isinstance(each, Segment) for clip in each.clips], report.row
 
@@ -131,7 +131,7 @@ def test_clips_of_telecined_film_have_its_own_pictures(
     """Whichever field comes first, and wherever in the cycle the file begins."""
     path = tmp_path / ("film.mp4" if first == "top" else "film.ts")
     _store(path, _telecined(pictures, first)[phase:], first)
-    clips, source = _curated(path, motion=False)
+    clips, source = _curated(path)
     cuts = np.cumsum([0, *(shot.frames for shot in _SHOTS)]).tolist()
     starts = [max(0, CYCLE * (cut // 4) + _AT[cut % 4] - phase) for cut in cuts]
     assert (source["hard_cuts"], source["gradual_cuts"], source["reason"]) == (2, 0, "telecined")
@@ -169,7 +169,7 @@ def _interlaced(frames: Sequence[VideoFrame]) -> list[VideoFrame]:
 def test_video_that_is_joined_to_film_is_deinterlaced(tmp_path: Path, pictures: list[VideoFrame]) -> None:
     video = _interlaced(_pictures([Shot("bunny", 120, move="pan", seed=4)]))
     _store(tmp_path / "film.ts", [*_telecined(pictures[:32]), *video])
-    clips, source = _curated(tmp_path / "film.ts", motion=False)
+    clips, source = _curated(tmp_path / "film.ts")
     assert [(clip.row["scan"], clip.row["frames"]) for clip in clips] == [("detelecined", 32), ("deinterlaced", 60)]
     assert source["message"] == "its clips have the original frames at 24 fps, the others are deinterlaced"
     _prove(clips[0].data, pictures[:32])
@@ -227,13 +227,6 @@ def test_copied_packets_hold_no_field_of_the_next_shot(tmp_path: Path, pictures:
 def test_scores_look_at_the_pictures_of_the_clip(tmp_path: Path, pictures: list[VideoFrame]) -> None:
     """Those taken from the film are those that the stored clip gives later."""
     _store(tmp_path / "film.ts", _telecined(pictures))
-    settings = SourceSettings(min_s=0.5, key_frames=True, small_frames=True)
-    clips, source = _curated(tmp_path / "film.ts", key_frames=True, small_frames=True)
+    clips, _ = _curated(tmp_path / "film.ts")
     assert len(clips) == 3
-    for clip in clips:
-        again = FinishedClip(dict(clip.row), clip.data, b"")
-        StoredClipStage(settings).take_up(again, int(str(source["frames"])))
-        assert [psnr(a, b) > 33 for a, b in zip(again.frames, clip.frames, strict=True)] == [True] * 3
-        assert again.small is not None
-        assert clip.small is not None
-        assert again.small[0].shape == clip.small[0].shape
+    assert [inspected_again(clip).row for clip in clips] == [clip.row for clip in clips]

@@ -11,7 +11,6 @@ import pytest
 from curation.cuts.cascade import _tracking, _transitions, judge
 from curation.cuts.cascade._blends import blends
 from curation.cuts.cascade._transitions import transitions, without_bars
-from curation.cuts.cascade.detector import every_frame
 from curation.cuts.cascade.evidence import evidence
 from curation.cuts.pairs import luma, thumb
 from curation.video.frames import FilmFrames
@@ -25,7 +24,7 @@ BLACK = (16, 128, 128)
 
 @functools.cache
 def thumbs_of(name):
-    return np.stack([thumb(frame) for _, frame in every_frame(FilmFrames(probe(film(name))))])
+    return np.stack([thumb(frame) for _, frame in FilmFrames(probe(film(name))).every()])
 
 
 def man():

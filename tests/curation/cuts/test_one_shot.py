@@ -21,6 +21,7 @@ from curation.scorers.overlays._repair import POSSIBLE_CUT
 from curation.source import SourceSettings, SourceStage
 from curation.video.probe import probe
 from tests.curation.cuts.cut_films import SIZE, spans
+from tests.curation.inspected import InspectingStage
 from tests.media import Join, Shot, film, film_frames, make_film, small_bikes
 
 JUMP = "[0]select='not(between(n,40,69))',setpts=N/FRAME_RATE/TB"
@@ -133,7 +134,7 @@ def test_a_cut_into_fast_motion_stays_hard_and_the_job_trims_the_motion(tmp_path
     man = "[0]scale=256:144,setsar=1,fps=25,trim=end_frame=60"
     path = edited(tmp_path, f"{man}[a];{street},{settling}[b];[a][b]concat,fps=25")
     assert spans(cuts_of(path)) == [("hard", 60, 60)]
-    segment, _ = SourceStage(SourceSettings(motion=False)).run(path)
+    segment, _ = SourceStage(SourceSettings()).run(path)
     assert isinstance(segment, Segment)
     assert segment.clips[1].row["start_s"] > 62 / 25
 
@@ -159,7 +160,7 @@ def test_bars_do_not_hide_a_dissolve(tmp_path: Path) -> None:
 def test_continuity_shows_a_cut_that_the_detector_left(
     tmp_path: Path, settings: SourceSettings, graph: str, one_shot: bool
 ) -> None:
-    segment, report = SourceStage(settings).run(edited(tmp_path, graph))
+    segment, report = InspectingStage(settings).run(edited(tmp_path, graph))
     assert isinstance(segment, Segment)
     (clip,) = segment.clips
     assert re.fullmatch(r"paper|cascade@\d+(\+[0-9a-f]{8}){2}", report.row["detector"])
@@ -180,7 +181,7 @@ def test_a_pan_by_the_width_of_the_frame_is_no_transition(name: str) -> None:
 def test_a_van_that_passes_just_after_a_cut_leaves_no_doubt() -> None:
     cuts, candidates = learned.LearnedDetector().cuts_and_candidates(probe(film("bikes.mp4")))
     assert [cut.frame for cut in cuts] == [30, 76, 137, 187, 242]
-    assert continuity(candidates, 76, 137) > 0.85
+    assert continuity([(each.start_frame, each.end_frame, each.confidence) for each in candidates], 76, 137) > 0.85
 
 
 def street(first: int, count: int) -> list[np.ndarray]:

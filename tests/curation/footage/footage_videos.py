@@ -10,7 +10,8 @@ import pytest
 
 from curation.dataset.segment import Segment
 from curation.scoring.finished_clip import FinishedClip
-from curation.source import SourceReport, SourceSettings, SourceStage
+from curation.source import SourceReport, SourceSettings
+from tests.curation.inspected import InspectingStage
 
 X264 = "-c:v libx264 -preset ultrafast"
 
@@ -26,10 +27,12 @@ def joined(out: Path, *parts: Path) -> Path:
     return out
 
 
-def curated(path: Path, **settings: Any) -> tuple[list[FinishedClip], dict[str, Any]]:
+def curated(
+    path: Path, *, motion: bool = False, columns: Any = None, **settings: Any
+) -> tuple[list[FinishedClip], dict[str, Any]]:
     """The clips and the source's row, whose seconds add up."""
-    chosen = SourceSettings(**{"min_s": 0.2, "motion": False} | settings)
-    *segments, report = SourceStage(chosen).run(path)
+    chosen = SourceSettings(**{"min_s": 0.2} | settings)
+    *segments, report = InspectingStage(chosen, columns=columns if motion else ()).run(path)
     assert isinstance(report, SourceReport)
     row = report.row
     lost = sum(value for name, value in row.items() if name.startswith("lost_"))

@@ -24,6 +24,7 @@ from curation.video.info import VideoInfo
 from curation.video.probe import probe
 from tests.curation.clips.film_info import film
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg, joined
+from tests.curation.inspected import key_frames
 
 
 def pattern(seconds: float, size: str = "96x64", rate: int = 25) -> str:
@@ -160,9 +161,9 @@ def test_a_change_of_size_is_a_cut(tmp_path: Path, name: str, codec: str) -> Non
     for number, (width, height) in enumerate(sizes):
         ffmpeg(f"{pattern(0.6, f'{width}x{height}')} -g 10 {codec}", tmp_path / f"{number}{name}")
     (tmp_path / "list").write_text("".join(f"file {number}{name}\n" for number in range(3)))
-    clips, row = curated(ffmpeg(f"-f concat -i {tmp_path}/list -c copy", tmp_path / name), key_frames=True, motion=True)
+    clips, row = curated(ffmpeg(f"-f concat -i {tmp_path}/list -c copy", tmp_path / name), motion=True)
     assert [(clip.row["width"], clip.row["height"], clip.row["frames"]) for clip in clips] == [(*s, 15) for s in sizes]
-    assert [clip.frames[0].shape[1::-1] for clip in clips] == sizes, "scores see each clip in its own shape"
+    assert [key_frames(clip)[0].shape[1::-1] for clip in clips] == sizes, "scores see each clip in its own shape"
     assert row["reason"] == "format_changes"
     assert_true_rows(clips)
 
@@ -255,9 +256,7 @@ def test_the_last_check_names_what_is_wrong() -> None:
     def reason(info: VideoInfo, sizes: dict[int, tuple[int, int]]) -> str | None:
         span = ClipSpan(0, info.end_pts, 0, info.frames, 0)
         clip = EncodedClip(span, b"", info.frames, 64, 48, info.frames / info.duration_s, "vp9", False, 0.0)
-        frames = FilmFrames(info)
-        frames.decoded_sizes = sizes
-        failure = failure_of(clip, frames, 1, 5)
+        failure = failure_of(clip, info, sizes, 1, 5)
         return failure and failure.reason
 
     assert reason(film([40] * 50, [0]), {0: (64, 48), 9: (64, 48), 50: (32, 24)}) is None

@@ -10,11 +10,13 @@ from av import VideoFrame
 from PIL import Image
 
 from curation.clips.clip import Stretch
+from curation.clips.frames import ClipFrames
 from curation.scoring.finished_clip import FinishedClip
 from curation.video.color import Color, to_rgb
 from model.data.decode import read_clip
 from tests.curation.clips.deliveries import cropped, retimed
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg
+from tests.curation.inspected import key_frames
 from tests.media import film
 from tests.media.packaged import film_frames
 from tests.sweeps import sweep
@@ -39,10 +41,9 @@ def views(clip: FinishedClip) -> dict[str, np.ndarray]:
     (exported,) = retimed(data, [Stretch(0, 1)], rate_fps=12, size=size, sound=False)
     narrower = cropped(data, (0, 0, size[0] - 2, size[1]))
     random = np.random.default_rng(0)
-    assert clip.small is not None
     return {
-        "key frame": clip.frames[0],
-        "small frame": clip.small[0][0],
+        "key frame": key_frames(clip)[0],
+        "small frame": ClipFrames(data).rgb(2, 128)[0][0],
         "loader": read_clip(data, 2, size[::-1], rates_fps=(1, 60), choose=random, crop=None, whole=True).pixels[0],
         "export": decoded(exported)[0].to_ndarray(format="rgb24"),
         "re-encoded shard": decoded(narrower)[0].to_ndarray(format="rgb24"),
@@ -51,7 +52,7 @@ def views(clip: FinishedClip) -> dict[str, np.ndarray]:
 
 
 def assert_shows(path: Path, expected: Any, **settings: Any) -> list[FinishedClip]:
-    clips, row = curated(path, key_frames=True, small_frames=True, **settings)
+    clips, row = curated(path, **settings)
     assert clips, row["message"]
     for name, image in views(clips[0]).items():
         found = image[len(image) // 2, image.shape[1] * np.arange(1, 10, 2) // 10]
@@ -136,7 +137,7 @@ def test_hdr_looks_like_its_sdr_version(tmp_path: Path, kind: str, target: str, 
     sdr = ffmpeg(f"-i {film('bikes.mp4')} -frames:v 8 -vf scale=192:108,{tags} {X264} -crf 8", tmp_path / "sdr.mp4")
     convert = f"zscale=t=linear,format=gbrpf32le,zscale={target}:r=tv:npl=203,format=yuv420p10le"
     hdr = ffmpeg(f"-i {sdr} -vf {convert} {codec} -crf 8", tmp_path / name)
-    (plain,), (clip,) = (curated(each, key_frames=True, small_frames=True)[0] for each in (sdr, hdr))
+    (plain,), (clip,) = (curated(each)[0] for each in (sdr, hdr))
     assert (plain.row["tone_mapping"], clip.row["tone_mapping"]) == ("none", kind)
     assert Color.of(decoded(clip.data)[0]).tone_mapping == kind, "the stored clip stays as it is"
     expected, found = views(plain), views(clip)
@@ -159,8 +160,8 @@ def test_highlights_above_white_keep_their_order(tmp_path: Path) -> None:
     """PQ levels of about 100, 200, 400, 1000 and 4000 nits."""
     steps = "geq=lum='if(lt(X,32),509,if(lt(X,64),571,if(lt(X,96),636,if(lt(X,128),723,855))))':cb=512:cr=512"
     source = f"-f lavfi -i color=s=160x64:d=0.4,format=yuv420p10le,{steps}"
-    (clip,), _ = curated(ffmpeg(f"{source} -color_trc smpte2084 {X264} -qp 0", tmp_path / "a.mp4"), key_frames=True)
-    levels = clip.frames[0][32, 16::32, 1].astype(int)
+    (clip,), _ = curated(ffmpeg(f"{source} -color_trc smpte2084 {X264} -qp 0", tmp_path / "a.mp4"))
+    levels = key_frames(clip)[0][32, 16::32, 1].astype(int)
     assert (np.diff(levels) > 0).all(), levels
     assert levels[0] == pytest.approx(255 * (100 / 203) ** (1 / 2.4), abs=3)
 

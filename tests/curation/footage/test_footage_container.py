@@ -13,10 +13,11 @@ import pytest
 from curation.clips.delivery import OutputFormat, plan_delivery
 from curation.clips.render import render_frames
 from curation.video.bitstream.nal_units import join, split
-from curation.video.clip_frames import probed
+from curation.video.clip_file import probed
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from tests.curation.footage.footage_videos import X264, curated, decoded, ffmpeg
+from tests.curation.inspected import key_frames
 
 PATTERN = "-f lavfi -i testsrc2=s=128x64:r=25:d=0.4"
 FRAMED = "-f lavfi -i color=gray:s=96x48:r=25:d=0.4,pad=128:64:8:4:red"  # 8 left, 4 top, 24 right, 12 bottom
@@ -86,20 +87,20 @@ def test_a_crop_is_applied_to_clips_and_to_what_is_scored(tmp_path, name, option
         path = with_box(ffmpeg(f"{FRAMED} {options}", tmp_path / name), clap(96, 48, -8, -4))
     else:
         path = with_elements(f"{FRAMED} {options}", pixel_crop(8, 4, 24, 12), tmp_path / name)
-    (clip,), source = curated(path, mode=mode, key_frames=True)
+    (clip,), source = curated(path, mode=mode)
     assert (source["reason"], source["width"], source["height"]) == ("container_crop", 96, 48)
     assert (clip.row["width"], clip.row["height"], clip.row["frames"]) == (96, 48, 10)
     assert_gray([frame.to_ndarray(format="rgb24") for frame in decoded(clip.data)])
-    assert_gray(clip.frames)
+    assert_gray(key_frames(clip))
     assert b"clap" not in clip.data, "a player would crop it again"
 
 
 def test_the_bitstreams_left_margin_is_cropped_although_libav_leaves_it(tmp_path):
     crop = "-bsf:v h264_metadata=crop_left=8:crop_top=4:crop_right=24:crop_bottom=12"
-    (clip,), source = curated(ffmpeg(f"{FRAMED} {X264} {crop}", tmp_path / "a.mp4"), key_frames=True)
+    (clip,), source = curated(ffmpeg(f"{FRAMED} {X264} {crop}", tmp_path / "a.mp4"))
     assert (source["reason"], clip.row["width"], clip.row["height"]) == ("container_crop", 96, 48)
     assert_gray([frame.to_ndarray(format="rgb24") for frame in decoded(clip.data)])
-    assert_gray(clip.frames)
+    assert_gray(key_frames(clip))
 
 
 def test_a_crop_comes_before_the_rotation_and_is_rounded_inward(tmp_path):

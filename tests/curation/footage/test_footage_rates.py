@@ -52,7 +52,7 @@ def test_the_container_changes_no_column_and_no_frame_time(tmp_path, rate, codec
         for clip, same in zip(clips_of(path), expected, strict=True):
             row = clip.row
             assert {name for name in row if repr(row[name]) != repr(same.row[name])} <= OF_THE_FILE
-            assert row["rate_fps"] == float(rate)
+            assert row["rate_fps"] == float(np.float32(rate))
             assert row["start_pts"] == probe(path, stored=True).pts[row["start_frame"]], "ids keep the file's clock"
             with av.open(io.BytesIO(clip.data)) as stored:
                 assert stored.streams.video[0].average_rate == rate

@@ -146,7 +146,7 @@ def dubbed(tmp_path_factory):
 )
 def test_the_spec_picks_a_track_or_language(dubbed, wanted, expected, reason):
     spec = parse_spec({"input": {"uris": ["a"]}, "clips": {"audio_track": wanted}}, "test")
-    (clip,), source = curated(dubbed, audio_track=spec.settings_for([], (), None).audio_track)
+    (clip,), source = curated(dubbed, audio_track=spec.source_settings().audio_track)
     assert (pitch(clip), source["reason"]) == (expected, reason)
     assert clip.row["clip_id"] == curated(dubbed)[0][0].row["clip_id"]
 

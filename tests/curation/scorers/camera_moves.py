@@ -3,8 +3,9 @@
 import cv2
 import numpy as np
 
-from curation.scorers.motion._camera_label import label_and_confidence, path_at_2_fps
+from curation.scorers.motion._camera_label import label_and_confidence
 from curation.scorers.motion.path import CameraPath, camera_path
+from tests.networks.camera.path import path_at_2_fps
 
 
 def camera_move(

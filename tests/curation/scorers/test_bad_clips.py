@@ -34,12 +34,13 @@ from curation.weights.registry import choose, load
 from pipelines.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, serving
 from tests.curation import tiny_language_model, tiny_open_clip, tiny_siglip, tiny_video_blip, tiny_vlm
+from tests.curation.inspected import showing
 from tests.curation.scorers.loaded_models import Scorers, text_scorer
 from tests.curation.scorers.test_faces import with_two_faces
 from tests.media import film_frames
 from tests.sweeps import with_long
 
-FRAMES = 20  # at 25 fps: three at 2 fps
+FRAMES = 20  # at 25 fps: two at 2 fps
 SERVERS = ExitStack()
 atexit.register(SERVERS.close)
 
@@ -176,19 +177,19 @@ REASONS: dict[str, dict[int, str]] = {
         ONLY_KEY_FRAMES: "not_a_video",
     },
     "caption_temporal": {
-        UNDECODABLE: "no_frames",
+        UNDECODABLE: "not_a_video",
         STAMP: "too_small",
         ONE_FRAME: "too_short",
         ONLY_KEY_FRAMES: "not_a_video",
     },
-    "caption_merged": {UNDECODABLE: "no_frames", STAMP: "no_caption"},
-    "caption_short": {UNDECODABLE: "no_frames", STAMP: "too_small", ONLY_KEY_FRAMES: "not_a_video"},
+    "caption_merged": {UNDECODABLE: "not_a_video", STAMP: "no_caption"},
+    "caption_short": {UNDECODABLE: "not_a_video", STAMP: "too_small", ONLY_KEY_FRAMES: "not_a_video"},
     "aesthetic": {UNDECODABLE: "no_embedding", STAMP: "no_embedding"},
-    "watermark": {UNDECODABLE: "no_frames", STAMP: "too_small", ONE_FRAME: "too_short"},
-    "niqe": {UNDECODABLE: "no_frames", STAMP: "too_small", STRIP: "too_small"},
+    "watermark": {UNDECODABLE: "not_a_video", STAMP: "too_small", ONE_FRAME: "too_short"},
+    "niqe": {UNDECODABLE: "not_a_video", STAMP: "too_small", STRIP: "too_small"},
 }
 """Of the columns whose reasons are not those of all others, which look at single frames."""
-OTHERS = {UNDECODABLE: "no_frames", STAMP: "too_small"}
+OTHERS = {UNDECODABLE: "not_a_video", STAMP: "too_small"}
 SCRIBBLE = ("degenerate_caption", "empty_caption", "flawed_caption")
 """What small random checkpoints may write about any clip."""
 
@@ -201,8 +202,7 @@ def finished(frames: Sequence[np.ndarray]) -> FinishedClip:
         for frame in frames:
             out.mux(stream.encode(av.VideoFrame.from_ndarray(frame, format="rgb24")))
         out.mux(stream.encode())
-    shown = [frames[k] for k in sorted({0, len(frames) // 2, len(frames) - 1})]
-    return FinishedClip({"clip_id": "x", "duration_s": len(frames) / 25}, buffer.getvalue(), b"", shown)
+    return FinishedClip({"clip_id": "x", "duration_s": len(frames) / 25}, buffer.getvalue())
 
 
 @pytest.fixture(scope="module")
@@ -219,12 +219,13 @@ def shot() -> list[np.ndarray]:
 @pytest.fixture(scope="module")
 def odd_clips(shot: list[np.ndarray]) -> list[FinishedClip]:
     """As UNDECODABLE and the others say, and one that every model can take."""
+    single = finished(resized(shot[:1], 192, 192))
     return [
-        FinishedClip({"clip_id": "x", "duration_s": 1.0}, b"not a film", b"", []),
+        FinishedClip({"clip_id": "x", "duration_s": 1.0}, b"not a film"),
         finished(resized(shot, 16, 16)),
-        finished(resized(shot[:1], 192, 192)),
+        showing(single.row, resized(shot[:1], 192, 192), single.data),
         finished(resized(shot, 256, 64)),
-        FinishedClip({"clip_id": "x", "duration_s": 1.0}, b"not a film", b"", resized(shot[::9], 192, 192)),
+        showing({"clip_id": "x", "duration_s": 1.0}, resized(shot[::9], 192, 192), b"not a film"),
         finished(resized(shot, 192, 192)),
     ]
 

@@ -19,7 +19,8 @@ from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task, columns_of, inputs_of
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import STAGES, ClipInput, Context, Scorer
-from curation.source import SourceSettings, SourceStage
+from curation.source import SourceSettings
+from tests.curation.inspected import InspectingStage
 from tests.media import Shot, make_film
 
 pytestmark = pytest.mark.quick
@@ -57,7 +58,7 @@ def film(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def scored(film):
-    segment, _ = SourceStage(SourceSettings(min_s=1.0)).run(film)
+    segment, _ = InspectingStage(SourceSettings(min_s=1.0)).run(film)
     (clip,) = segment.clips
     return clip
 
@@ -82,8 +83,8 @@ def test_a_scorer_of_luma_works_without_the_source(scorer, scored):
 def test_a_scorer_gets_the_shared_frames_through_two_wrappers(monkeypatch, film):
     seen = []
     monkeypatch.setattr(Playback, "score", lambda self, clips: seen.append((*clips, traceback.extract_stack())))
-    list(SourceStage(SourceSettings(min_s=1.0)).run(film))
+    list(InspectingStage(SourceSettings(min_s=1.0)).run(film))
     ((clip, stack),) = seen
-    assert clip.source["continuity"] > 0.9
-    assert clip.source["frames"].layout.picture.area > 0
-    assert [call.name for call in stack if "/curation/scoring/" in call.filename] == ["run", "map"]
+    assert clip.source.picture == [0, 0, 512, 288]
+    assert clip.luma is clip.decoded
+    assert [call.name for call in stack if "/curation/scoring/" in call.filename] == ["inspect", "run", "map"]

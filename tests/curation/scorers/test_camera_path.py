@@ -9,8 +9,8 @@ import pytest
 from curation.scorers.motion._camera_label import label_and_confidence
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.path import camera_path
-from curation.source import SourceSettings, SourceStage
 from tests.benchmarks.scores.subject_motion import write_video
+from tests.curation.inspected import InspectingStage
 from tests.curation.scorers import composed_shots as shots
 from tests.curation.scorers.camera_moves import path_of
 from tests.curation.scorers.test_quality import passes
@@ -118,7 +118,7 @@ def test_a_job_tells_action_from_a_pan_under_a_logo_and_tracks_the_clip_once(tmp
         cv2.putText(frame, "NEWS", (244, 30), cv2.FONT_HERSHEY_SIMPLEX, 0.7, (255, 255, 255), 2)
     write_video(tmp_path / "a.mp4", frames)
     monkeypatch.setattr("curation.scorers.frames.camera_path", lambda *given: calls.append(1) or camera_path(*given))
-    segment, _ = SourceStage(SourceSettings(overlays=True)).run(tmp_path / "a.mp4")
+    segment, _ = InspectingStage(overlays=True).run(tmp_path / "a.mp4")
     (clip,) = segment.clips
     assert clip.row["camera"] == "horizontal"
     assert clip.row["motion_coarse"] > 0.5

@@ -5,7 +5,8 @@ import cv2
 import numpy as np
 import pytest
 
-from curation.source import SourceSettings, SourceStage
+from curation.source import SourceSettings
+from tests.curation.inspected import InspectingStage
 from tests.curation.scorers.drawn_text import with_text
 from tests.media import film_frames
 
@@ -21,8 +22,8 @@ def test_small_text_in_the_middle_third_of_a_portrait_frame_is_cropped_away(tmp_
             image, _ = with_text(cv2.resize(frame, (WIDTH, HEIGHT)), 0.035, at=(0.3, 0.9))
             container.mux(stream.encode(av.VideoFrame.from_ndarray(np.pad(image, ((BAR_PX, BAR_PX), (0, 0), (0, 0))))))
         container.mux(stream.encode())
-    settings = SourceSettings(min_s=1, overlays=True, columns=["picture_area", "crop_area"])
-    segment, _ = SourceStage(settings).run(tmp_path / "portrait.mp4")
+    stage = InspectingStage(SourceSettings(min_s=1), overlays=True, columns=["picture_area", "crop_area"])
+    segment, _ = stage.run(tmp_path / "portrait.mp4")
     row = segment.clips[0].row
     assert row["clean_top"] * height == pytest.approx(BAR_PX, abs=2)
     assert 0.8 < (row["clean_bottom"] * height - BAR_PX) / HEIGHT < 0.91

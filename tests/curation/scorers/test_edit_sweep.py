@@ -53,4 +53,5 @@ def test_a_clip_in_which_nothing_visibly_moves_is_dropped(moving, reasons, shot,
     graph = f"{scene};movie={film('carphone_pristine.mp4')},fps=25,{moving}[part];[scene][part]overlay=210:180"
     edits.write_edit(shot, edits.Edit(edits.HARMLESS, graph), tmp_path / "edited.mp4")
     (clip,) = clean.clips(tmp_path / "edited.mp4")
-    assert [reason for reason in clip["reasons"] if reason in ("motion.coarse", "slideshow")] == reasons
+    assert [reason for reason in clip["reasons"] if reason == "motion.coarse"] == reasons
+    assert reasons or "slideshow" not in clip["reasons"]

@@ -1,7 +1,6 @@
 """A clip is trimmed until its first and last frames agree with its interior, whatever an editor did to them."""
 
 import subprocess
-from dataclasses import replace
 
 import cv2
 import numpy as np
@@ -10,9 +9,8 @@ import pytest
 from curation.dataset.segment import Segment
 from curation.rules import presets
 from curation.scorers.flaws.ends import TRIMMED_FROM, end_change, settled_range
-from curation.scoring.finished_clip import FinishedClip
-from curation.source import SourceSettings, SourceStage
-from curation.stored_clip import StoredClipStage
+from curation.source import SourceSettings
+from tests.curation.inspected import InspectingStage, inspected_again
 from tests.curation.scorers.test_quality import luma, warped
 
 FPS = 25.0
@@ -69,7 +67,7 @@ def test_a_shot_without_a_transition_stays_whole(change):
 def curated(frames, folder, settings):
     command = "ffmpeg -v error -f rawvideo -pix_fmt gray -s 256x144 -r 25 -i - -pix_fmt yuv420p -preset veryfast"
     subprocess.run([*command.split(), folder / "video.mp4"], input=frames.tobytes(), check=True)
-    parts = SourceStage(settings).run(folder / "video.mp4")
+    parts = InspectingStage(settings, overlays=True).run(folder / "video.mp4")
     (clip,) = (clip for part in parts if isinstance(part, Segment) for clip in part.clips)
     return clip
 
@@ -80,20 +78,16 @@ def with_sticker():
 
 
 def test_a_job_and_a_later_score_trim_the_same_frames(tmp_path):
-    settings = SourceSettings(overlays=True)
+    settings = SourceSettings()
     clip = curated(with_sticker(), tmp_path, settings)
     assert (clip.row["frames"], clip.row["clean_reason"]) == (100, "a possible transition")
     assert 4 <= clip.row["clean_start_frame"] <= 9
     assert clip.row["end_change"] < TRIMMED_FROM
-
-    names = "clean_start_frame", "clean_end_frame", "clean_reason", "end_change"
-    again = FinishedClip(clip.row | dict.fromkeys(names), clip.data, b"", [])
-    StoredClipStage(settings).take_up(again, 100)
-    assert [again.row[name] for name in names] == [pytest.approx(clip.row[name], abs=0.05) for name in names]
+    assert inspected_again(clip, overlays=True).row == clip.row
 
 
 @pytest.mark.parametrize("setting", [{"min_s": 3.9}, {"detector": "off"}])
 def test_a_clip_that_must_not_be_trimmed_is_dropped(setting, tmp_path):
-    clip = curated(with_sticker(), tmp_path, replace(SourceSettings(overlays=True), **setting))
+    clip = curated(with_sticker(), tmp_path, SourceSettings(**setting))
     assert clip.row["clean_start_frame"] is None
     assert clip.row["end_change"] > TRIMMED_FROM == presets.read("clean")["rules"]["end_change"]["max"]

@@ -7,6 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from curation.clips.frames import ClipFrames
 from curation.dataset.schema import CLIPS
 from curation.errors import CannotDecode, CannotScore
 from curation.scorers.captions.coca import CocaCaptioner
@@ -20,9 +21,9 @@ from curation.scoring.finished_clip import FinishedClip
 from curation.scoring.plan import Task
 from curation.scoring.runner import in_this_process
 from curation.scoring.scorer import Context
-from curation.video.clip_frames import sample_clip
 from tests.curation import tiny_open_clip
 from tests.curation.clip_bytes import mp4
+from tests.curation.inspected import key_frames
 from tests.curation.scorers.loaded_models import Scorers
 from tests.media import film_frames
 
@@ -38,8 +39,8 @@ def shot_bytes(shot: np.ndarray) -> bytes:
 
 
 def clip(data: bytes, frames: np.ndarray, **row: Any) -> FinishedClip:
-    chosen = [frames[0], frames[len(frames) // 2], frames[-1]] if len(frames) else []
-    return FinishedClip({"clip_id": "x", "duration_s": max(1, len(frames)) / 25, **row}, data, b"", chosen)
+    size = dict(zip(("height", "width"), frames.shape[1:3], strict=True))
+    return FinishedClip({"clip_id": "x", "duration_s": max(1, len(frames)) / 25, **size, **row}, data)
 
 
 @pytest.fixture
@@ -61,11 +62,11 @@ def assert_one_of_value_and_error(row: dict[str, Any], column: str) -> None:
 
 
 def test_sampling_a_clip_gives_times_and_size(shot_bytes: bytes) -> None:
-    frames, times = sample_clip(shot_bytes, 2.0, 96)
+    frames, times = ClipFrames(shot_bytes).rgb(2.0, 96)
     assert frames.shape[1] == 96
     assert np.diff(times)[:-1] == pytest.approx(0.5, abs=0.03)  # the last one is what is left
     with pytest.raises(CannotDecode):
-        sample_clip(b"not a film", 2.0, 96)
+        ClipFrames(b"not a film").rgb(2.0, 96)
 
 
 def test_flow_stage_scores_good_clips_and_says_why_not_the_others(clips: list[FinishedClip]) -> None:
@@ -79,18 +80,6 @@ def test_flow_stage_scores_good_clips_and_says_why_not_the_others(clips: list[Fi
     assert "motion_flow_model" not in gated
     for row in (good, undecodable, one_frame, tiny):
         assert_one_of_value_and_error(row, "motion_flow")
-
-
-def test_flow_stage_takes_the_small_frames_that_travel_where_they_are_large_enough(
-    shot: np.ndarray, shot_bytes: bytes
-) -> None:
-    decoded, travelling, smaller = (clip(shot_bytes, shot) for _ in range(3))
-    travelling.data = b"not a film"
-    travelling.small = sample_clip(shot_bytes, 2.0, 128)
-    smaller.small = sample_clip(shot_bytes, 2.0, 64)
-    Scorers(flow=DisMotion()).run([decoded, travelling, smaller])
-    assert travelling.row["motion_flow"] == pytest.approx(decoded.row["motion_flow"])
-    assert smaller.row["motion_flow"] == pytest.approx(decoded.row["motion_flow"])
 
 
 def test_flaws_are_columns_with_a_value_or_a_reason(clips: list[FinishedClip]) -> None:
@@ -111,7 +100,7 @@ def test_image_stage_scores_good_clips_and_says_why_not_the_others(
     good, undecodable, _, tiny, gated = (each.row for each in clips)
     assert len(good["embedding"]) == 3 * 512
     assert len(good["nsfw"]) == len(good["niqe"]) == 3
-    assert undecodable["nsfw_error"] == undecodable["niqe_error"] == undecodable["embedding_error"] == "no_frames"
+    assert undecodable["nsfw_error"] == undecodable["niqe_error"] == undecodable["embedding_error"] == "not_a_video"
     assert tiny["nsfw_error"] == tiny["embedding_error"] == "too_small"
     assert tiny.get("embedding") is None
     assert "aesthetic" not in good  # NIQE is not what a rule on aesthetics means
@@ -163,7 +152,7 @@ def test_caption_stage_captions_and_compares(
         assert_one_of_value_and_error(row, "caption_temporal")
     assert good["caption_temporal"] == "a person walks past bicycles"
     expected = (
-        similarity.embed_images(clips[0].frames).astype(np.float16)
+        similarity.embed_images(list(key_frames(clips[0]))).astype(np.float16)
         @ similarity.embed_texts([good["caption_temporal"]])[0]
     )
     assert good["similarity_temporal"] == pytest.approx(expected, abs=1e-6)

@@ -15,19 +15,18 @@ from hypothesis import strategies as st
 from curation.dataset.segment import Segment
 from curation.scorers.flaws.stillness import still_fraction
 from curation.scorers.overlays._face_network import Face, FaceNetwork
-from curation.scorers.overlays._network import Network
+from curation.scorers.overlays._planes import Edges, most_different, shared_edges
 from curation.scorers.overlays._regions import Region
 from curation.scorers.overlays._repair import Timeline
 from curation.scorers.overlays._searched import AllFrames
 from curation.scorers.overlays._subject import subject_weights
 from curation.scorers.overlays.bars import Rect, exact_edges, inside_bars
 from curation.scorers.overlays.crop import Cropper, free_rectangles
-from curation.scorers.overlays.overlays import Findings, OverlaySearch, SourceLayout, source_layout
+from curation.scorers.overlays.overlays import Findings, OverlaySearch
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea
 from curation.scoring.finished_clip import FinishedClip
-from curation.source import SourceSettings, SourceStage
-from curation.stored_clip import StoredClipStage
+from tests.curation.inspected import InspectingStage, inspected_again, showing
 from tests.curation.scorers.loaded_models import text_scorer
 from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 from tests.media.packaged import film, rgb
@@ -39,18 +38,22 @@ EVEN = np.ones((288, 512), np.float32)
 
 @functools.cache
 def _search() -> OverlaySearch:
-    return OverlaySearch(Network())
+    return OverlaySearch()
 
 
 def best_rectangle(picture: Rect, overlays: list[Rect], faces: list[Face], subject: np.ndarray) -> Rect:
     return Cropper(picture, faces, subject).best_rectangle(overlays)
 
 
-def findings(frames: np.ndarray, source: SourceLayout | None = None) -> Findings:
+def shared_by(frames: np.ndarray) -> Edges | None:
+    return shared_edges(most_different(frames))
+
+
+def findings(frames: np.ndarray, source: Edges | None = None) -> Findings:
     return _search().search(frames, FRAME, source)
 
 
-def clean(frames: np.ndarray, source: SourceLayout | None = None) -> Rect:
+def clean(frames: np.ndarray, source: Edges | None = None) -> Rect:
     return findings(frames, source).rectangle
 
 
@@ -94,7 +97,7 @@ def test_faint_text_that_all_shots_share_is_found_away_from_the_corners() -> Non
     mark = np.zeros((288, 512), np.uint8)
     cv2.putText(mark, "UG edits", (290, 130), cv2.FONT_HERSHEY_SIMPLEX, 0.55, 30, 2, cv2.LINE_AA)
     others = [luma("bikes.mp4", first)[0] for first in (0, 40, 60, 85, 120, 150, 200)]
-    source = source_layout(np.stack([cv2.add(frame, mark) for frame in others]))
+    source = shared_by(np.stack([cv2.add(frame, mark) for frame in others]))
     found = findings(np.stack([cv2.add(frame, mark) for frame in luma(*SHOTS[0])]), source)
     assert any(box.within(Rect(295, 120, 350, 130)).area for box in found.overlays)
 
@@ -134,7 +137,7 @@ def test_other_shots_reveal_a_translucent_emblem_in_a_static_shot() -> None:
     emblem = cv2.drawMarker(np.zeros((288, 512)), (460, 40), 0.4, cv2.MARKER_STAR, 36, 2)
     footage = np.concatenate([luma("bikes.mp4", first) for first in (30, 80, 137, 190)])
     frames = (footage * (1 - emblem) + 255 * emblem).astype(np.uint8)
-    source = source_layout(frames)
+    source = shared_by(frames)
     assert clean(frames[[11] * 4]) == FRAME
     assert not clean(frames[[11] * 4], source).within(Rect(442, 22, 478, 58)).area
     assert clean(footage[[11] * 4], source) == FRAME
@@ -224,7 +227,7 @@ def test_a_window_that_the_crop_removes_is_no_inset() -> None:
 def test_small_and_large_faces_are_found(height: int) -> None:
     frame, width = luma(*SHOTS[1])[0].copy(), height * 11 // 9
     frame[:height, :width] = luma("carphone_pristine.mp4", 0, size=(width, height))[0]
-    box, probability = FaceNetwork().find(frame)[0]
+    box, probability = FaceNetwork().find(frame[None])[0][0]
     assert probability > 0.85
     assert np.divide(box, (width, height) * 2) == pytest.approx([0.37, 0.22, 0.67, 0.66], abs=0.1)
 
@@ -325,7 +328,7 @@ def test_a_photo_with_zoom_and_flashes_is_an_animated_still() -> None:
 def curated(tmp_path: Path, filters: str) -> dict[str, float]:
     options = ["-t", "3.5", "-an", "-vf", f"scale=640:360,{filters}", "-preset", "veryfast", "-threads", "1"]
     subprocess.run(["ffmpeg", "-v", "error", "-i", film("bigbuckbunny.mp4"), *options, tmp_path / "a.mp4"], check=True)
-    segment, _ = SourceStage(SourceSettings(overlays=True)).run(tmp_path / "a.mp4")
+    segment, _ = InspectingStage(overlays=True).run(tmp_path / "a.mp4")
     assert isinstance(segment, Segment)
     return segment.clips[0].row
 
@@ -343,7 +346,7 @@ def test_text_area_is_per_frame_and_also_measured_inside_the_crop() -> None:
     frames = np.stack([cv2.resize(rgb("bigbuckbunny.mp4", 30), (512, 288))] * 3)
     write(frames[2:], "THE END OF IT", 100, 270, 1.4)
     row = {"crop_area": 0.75, "clean_left": 0, "clean_top": 0, "clean_right": 1, "clean_bottom": 0.75}
-    clip = FinishedClip(row, b"", b"", list(frames))
+    clip = showing(row, list(frames))
     text_scorer(FastTextArea(), ["crop_area"]).run([clip])
     assert clip.row["text_area"] == [0, 0, pytest.approx(0.07, abs=0.025)]
     assert clip.row["text_area_cropped"] == [0, 0, 0]
@@ -354,7 +357,7 @@ def test_text_area_is_also_measured_outside_the_mask_of_each_frame() -> None:
     write(frames, "THE END OF IT", 100, 270, 1.4)
     row = {"picture_area": 1, "crop_left": 0, "crop_top": 0, "crop_right": 1, "crop_bottom": 1}
     box = {"left": 0, "top": 0.75, "right": 1, "bottom": 1, "start_s": 0.5, "end_s": 2, "probability": 0.9}
-    clip = FinishedClip(row | {"overlay_boxes": [box], "duration_s": 2, "frames": 50}, b"", b"", list(frames))
+    clip = showing(row | {"overlay_boxes": [box], "duration_s": 2, "frames": 50}, list(frames))
     text_scorer(FastTextArea(), ["overlay_area"]).run([clip])
     assert clip.row["text_area_masked"] == [pytest.approx(0.07, abs=0.025), 0, 0]
 
@@ -365,13 +368,10 @@ def test_a_source_and_its_stored_clips_get_the_rectangle_and_the_rate(tmp_path: 
     flaws = "trim=start_frame=76:end_frame=137,setpts=PTS-STARTPTS,drawbox=590:10:30:24:white:4,pad=640:360:0:44,fps=30"
     options = ["-vf", flaws, "-pix_fmt", pixels, "-preset", "veryfast", "-threads", "1"]
     subprocess.run(["ffmpeg", "-v", "error", "-i", film("bikes.mp4"), *options, tmp_path / "a.mp4"], check=True)
-    settings = SourceSettings(overlays=True)
-    segment, _ = SourceStage(settings).run(tmp_path / "a.mp4")
+    segment, _ = InspectingStage(overlays=True).run(tmp_path / "a.mp4")
     assert isinstance(segment, Segment)
     (clip,) = segment.clips
-    about = {key: clip.row[key] for key in ("start_s", "duration_s", "start_frame", "rate_fps", "width", "height")}
-    stored = FinishedClip(about, clip.data, b"")
-    StoredClipStage(settings).take_up(stored, clip.row["frames"])
+    stored = inspected_again(FinishedClip(clip.row, clip.data), overlays=True)  # without its evidence
     for row in (clip.row, stored.row):
         assert row["picture_area"] == pytest.approx(272 / 360, abs=0.008)
         assert row["clean_top"] >= 44 / 360
@@ -399,7 +399,7 @@ def test_a_fixed_logo_has_the_same_box_in_all_shots_that_show_it() -> None:
     shots = [luma("bikes.mp4", first).copy() for first in (76, 137, 187)]
     for frames in shots:
         write(frames, "HOME 2:1", 20, 35)
-    source = source_layout(np.concatenate(shots))
+    source = shared_by(np.concatenate(shots))
     (box,) = {tuple(findings(frames, source).overlays) for frames in shots}
     assert len(box) == 1
     assert clean(luma(*SHOTS[1]), source) == FRAME

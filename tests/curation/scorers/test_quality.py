@@ -95,7 +95,7 @@ def test_a_fast_pan_may_be_less_even_than_a_camera_at_rest(pan_px: int, is_kept:
 @pytest.mark.parametrize("stored", ["shared_jitter", "shared_jitter@2"])
 def test_the_shake_that_a_release_stored_is_not_outdated(stored: str) -> None:
     (column,) = (each for each in Quality.columns if each.name == "shake")
-    assert full_version(stored) == Quality().model(column)
+    assert full_version(stored) == full_version(Quality().model(column))
 
 
 def test_a_dancer_before_a_fixed_camera_is_no_shake() -> None:

@@ -10,7 +10,7 @@ import pytest
 from curation.scorers.damage import _measures as damage
 from curation.scorers.overlays import agencies
 from curation.scorers.quality import _measures as quality
-from curation.video import luma as _luma
+from curation.video import views
 from tests.curation.scorers.camera_moves import path_of
 from tests.curation.scorers.test_quality import SHOTS, luma, passes, warped
 
@@ -28,7 +28,7 @@ def test_samples_of_a_grainy_4k_frame_are_as_sharp_as_all_its_pixels(blur: float
     grain = np.tile(np.random.default_rng(0).normal(0, 8, (216, 384)).astype(np.int16), (10, 10))
     plane = cv2.add(cv2.resize(scene, (3840, 2160)), grain, dtype=cv2.CV_8U)
     frame = av.VideoFrame.from_ndarray(np.pad(plane, ((0, 1080), (0, 0))), format="yuvj420p")
-    sampled = quality.sharpness(_luma._luma(frame, as_stored(frame), (512, 288))[None])
+    sampled = quality.sharpness(views.luma(frame, as_stored(frame), (512, 288))[None])
     averaged = quality.sharpness(cv2.resize(plane, (512, 288), interpolation=cv2.INTER_AREA)[None])
     assert sampled == pytest.approx(averaged, abs=0.04)
     assert passes("sharpness", sampled) == passes("sharpness", averaged)
@@ -40,7 +40,8 @@ def test_a_few_lines_show_the_damage_that_all_do(jpeg_quality: int) -> None:
     coded = cv2.imencode(".jpg", luma(*SHOTS[1], 50, (768, 384))[0], [cv2.IMWRITE_JPEG_QUALITY, jpeg_quality])[1]
     plane = cv2.imdecode(coded, cv2.IMREAD_GRAYSCALE)
     frame = av.VideoFrame.from_ndarray(plane, format="gray")
-    few = np.hsplit(_luma._lines(frame, as_stored(frame)).astype(np.float32), [frame.width])
+    rows, columns = views.lines(frame, as_stored(frame))
+    few = rows.astype(np.float32), columns.T.astype(np.float32)
     every = plane.astype(np.float32), plane.T.astype(np.float32)
     assert passes("block_damage", damage.block_damage(*few)) == passes("block_damage", damage.block_damage(*every))
     assert list(map(damage.real_scale, few)) == pytest.approx(list(map(damage.real_scale, every)), abs=0.15)

@@ -14,9 +14,9 @@ from curation.scorers.overlays._repair import Overlay, Timeline
 from curation.scorers.overlays.bars import Rect, inside_bars
 from curation.scorers.overlays.scorer import Bars, Overlays
 from curation.scorers.text.fast_text import FastTextArea
-from curation.source import SourceSettings, SourceStage
 from curation.weights.registry import full_version
 from curation.weights.retired import mixed_version
+from tests.curation.inspected import InspectingStage
 from tests.curation.scorers.test_overlays import FRAME, _search, write
 from tests.curation.scorers.test_quality import SHOTS, luma, warped
 from tests.media.packaged import film
@@ -159,7 +159,7 @@ def write_recording(path):
 
 def test_a_screen_recording_loses_its_button_and_its_last_seconds(tmp_path):
     write_recording(tmp_path / "a.mp4")
-    segment = next(each for each in SourceStage(SourceSettings(overlays=True)).run(tmp_path / "a.mp4"))
+    segment = next(each for each in InspectingStage(overlays=True).run(tmp_path / "a.mp4"))
     assert isinstance(segment, Segment)
     row = segment.clips[0].row
     assert 0.85 < row["clean_right"] < 467 / 512
@@ -176,7 +176,7 @@ def test_a_screen_recording_loses_its_button_and_its_last_seconds(tmp_path):
     ],
 )
 def test_the_crops_that_releases_stored_are_not_outdated(scorer, stored):
-    assert full_version(stored) == scorer.model(scorer.columns[0])
+    assert full_version(stored) == full_version(scorer.model(scorer.columns[0]))
 
 
 @pytest.mark.parametrize("former", ["@2", ""])

@@ -14,7 +14,7 @@ from PIL import Image, ImageDraw, ImageFont
 from curation.errors import CannotScore
 from curation.scorers.text.text_area import Polygon, PPOCRTextArea
 from curation.scorers.text.text_look import SURELY, TextLook
-from curation.scoring.finished_clip import FinishedClip
+from tests.curation.inspected import showing
 from tests.curation.scorers.drawn_text import with_text
 from tests.curation.scorers.loaded_models import text_scorer
 from tests.media import film_frames
@@ -102,7 +102,7 @@ def test_a_row_says_which_frames_the_detector_has_seen(look: TextLook, film: np.
     titled = with_text(film[0], 0.1)[0]
     stamp = np.zeros((16, 16, 3), np.uint8)
     shown = [[film[0], titled, titled], [film[0]] * 3, [stamp] * 3]
-    clips = [FinishedClip({"clip_id": str(k)}, b"", b"", frames) for k, frames in enumerate(shown)]
+    clips = [showing({"clip_id": str(k)}, frames) for k, frames in enumerate(shown)]
     detector = Counting()
     text_scorer(detector, look=look).run(clips)
     first, second, small = (clip.row for clip in clips)
@@ -120,7 +120,7 @@ def test_a_row_says_which_frames_the_detector_has_seen(look: TextLook, film: np.
 def test_a_clip_does_not_take_the_text_of_the_one_before(look: TextLook, film: np.ndarray) -> None:
     titled = with_text(film[0], 0.1)[0]
     detector = Counting()
-    text_scorer(detector, look=look).run([FinishedClip({}, b"", b"", [titled] * 3) for _ in range(2)])
+    text_scorer(detector, look=look).run([showing({}, [titled] * 3) for _ in range(2)])
     assert len(detector.asked) == 2
 
 
@@ -134,13 +134,13 @@ def test_text_is_measured_without_torch_and_with_another_malloc() -> None:
     """Torch takes seconds to import, in each process of a job that is over in half a minute."""
     script = (
         "import sys, cv2, numpy as np\n"
-        "from curation.scoring.finished_clip import FinishedClip\n"
+        "from tests.curation.inspected import showing\n"
         "from curation.scorers.text.text_area import CraftTextArea\n"
         "from curation.scorers.text.text_look import TextLook\n"
         "from tests.curation.scorers.loaded_models import text_scorer\n"
         "frame = np.full((96, 160, 3), 60, np.uint8)\n"
         "cv2.putText(frame, 'TITLE', (30, 60), cv2.FONT_HERSHEY_SIMPLEX, 1, (240, 240, 240), 3)\n"
-        "clip = FinishedClip({}, b'', b'', [frame] * 3)\n"
+        "clip = showing({}, [frame] * 3)\n"
         "text_scorer(CraftTextArea(threads=1), look=TextLook()).run([clip])\n"
         "assert min(clip.row['text_area']) > 0.1, clip.row\n"
         "assert not {'torch', 'rapidocr'} & sys.modules.keys()\n"

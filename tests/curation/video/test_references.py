@@ -10,7 +10,6 @@ import av
 import numpy as np
 import pytest
 
-from curation.cuts import detector
 from curation.video.bitstream.references import BFrameReferences
 from curation.video.decode import decode
 from curation.video.frames import FilmFrames
@@ -99,14 +98,10 @@ def test_single_b_frames_come_out_right_among_others_that_are_left_out(encoded: 
 def test_frames_kept_for_motion_are_whole(encoded: Encoded) -> None:
     """Those that the cut detector leaves behind are what a fresh decode gives without loop filter, the rest with it."""
     info = encoded(ONE)
-    film = FilmFrames(info)
-    detector("paper").detect(info, film)
-    kept = set(film._cache)
-    assert kept
-    pts, pictures = film.small(film.grid(2.0))
-    fresh = {loop_filter: dict(decode(info, loop_filter=loop_filter)) for loop_filter in (False, True)}
-    for number, picture in zip(np.searchsorted(info.pts, pts).tolist(), pictures, strict=True):
-        assert np.array_equal(picture, film._shrink(fresh[number not in kept][number]))
+    film, whole = FilmFrames(info), dict(decode(info))
+    some = dict(film.at(film.grid_numbers(2.0)))
+    assert list(some) == film.grid_numbers(2.0).tolist()
+    assert all(np.array_equal(frame.to_ndarray(), whole[number].to_ndarray()) for number, frame in some.items())
 
 
 @pytest.mark.parametrize("params", ["ref=3:bframes=3:b-pyramid=normal", "ref=2:bframes=8:b-pyramid=normal:keyint=24"])
@@ -175,11 +170,3 @@ def _damaged(rng: np.random.Generator, data: bytes) -> bytes:
     for _k in range(int(rng.integers(1, 4))):
         changed[int(rng.integers(min(40, len(changed))))] = int(rng.integers(256))
     return bytes(changed[: int(rng.integers(1, len(changed) + 1))] if rng.random() < 0.3 else changed)
-
-
-def test_only_frames_that_nothing_refers_to_may_stay_without_deblocking(encoded: Encoded) -> None:
-    info = encoded(ONE)
-    whole, fast = (dict(decode(info, loop_filter=each)) for each in (True, "references"))
-    changed = [number for number in whole if not np.array_equal(whole[number].to_ndarray(), fast[number].to_ndarray())]
-    assert changed
-    assert not np.isin(changed, info.anchors).any()

@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 
 from curation.dataset.segment import Segment
-from curation.source import SourceSettings, SourceStage
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.video.repeats import find_repeats, frame_changes, frames_to_keep, stutter, true_fps
+from tests.curation.inspected import InspectingStage
 from tests.media import film
 
 STUTTERS = 0.08  # the manual's threshold for live action
@@ -165,7 +165,7 @@ def test_a_job_scores_the_whole_clip(tmp_path: Path, effect: str, fps: float, re
     command = ["ffmpeg", "-v", "error", "-f", "rawvideo", "-pix_fmt", "gray", "-s", "128x72", "-r", "24", "-i", "-"]
     command += ["-vf", f"format=yuv420p,{effect}", "-preset", "veryfast", "-crf", "12", str(tmp_path / "a.mp4")]
     subprocess.run(command, input=footage()[:216].tobytes(), check=True)
-    segment, _ = SourceStage(SourceSettings()).run(tmp_path / "a.mp4")
+    segment, _ = InspectingStage().run(tmp_path / "a.mp4")
     assert isinstance(segment, Segment)
     (clip,) = segment.clips
     assert clip.row["true_fps"] == fps

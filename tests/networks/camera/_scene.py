@@ -9,8 +9,8 @@ from dataclasses import dataclass
 import cv2
 import numpy as np
 
-from curation.scorers.motion._camera_label import SHORT_SIDE_PX
 from tests.networks.camera._moves import Move
+from tests.networks.camera.path import SHORT_SIDE_PX
 
 Shot = np.ndarray
 """(N, H, W) grey frames at 2 fps from a fixed camera, or a single frame."""

@@ -18,15 +18,17 @@ import numpy as np
 
 from curation.errors import CannotDecode
 from curation.scorers.motion import _camera_label
-from curation.scorers.motion._camera_label import SHORT_SIDE_PX, WEIGHTS, features, path_at_2_fps
+from curation.scorers.motion._camera_label import WEIGHTS, features
 from curation.scorers.motion.camera import LABELS
 from curation.scorers.motion.coarse_flow import grey_frames
 from curation.scorers.motion.path import Step
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
 from curation.weights.packaged import file_sha256
+from tests.curation.inspected import small_frames
 from tests.networks.camera._moves import random_move
 from tests.networks.camera._scene import Scene, Shot
+from tests.networks.camera.path import SHORT_SIDE_PX, path_at_2_fps
 from tests.networks.videos import LISTS, may_train_on
 
 Example = tuple[list[Step], np.ndarray, str]
@@ -162,11 +164,12 @@ def table(examples: Sequence[Example]) -> tuple[np.ndarray, np.ndarray]:
 def _labelled_clips(path: Path, clips: list[tuple[int, int, list[str]]]) -> Iterator[Example]:
     """Each with its first label."""
     info = probe(path)
-    frames = FilmFrames(info, small_short_side_px=SHORT_SIDE_PX)
+    grid = FilmFrames(info).grid_numbers(_FPS)
     for first, end, labels in clips:
         if labels:
-            pts, small = frames.small(frames.grid(_FPS, int(info.pts[first]), int(info.pts[end - 1]) + 1))
-            yield *path_at_2_fps(small, pts * float(info.time_base)).half_seconds(), labels[0]
+            numbers = grid[(first <= grid) & (grid < end)]
+            small = small_frames(info, numbers, SHORT_SIDE_PX)
+            yield *path_at_2_fps(small, info.times_s[numbers]).half_seconds(), labels[0]
 
 
 def _step(pair: tuple[np.ndarray, np.ndarray]) -> Step:
@@ -175,8 +178,8 @@ def _step(pair: tuple[np.ndarray, np.ndarray]) -> Step:
 
 
 def _read(path: Path) -> np.ndarray:
-    frames = FilmFrames(probe(path), small_short_side_px=_READ_SHORT_SIDE_PX)
-    _, small = frames.small(frames.grid(_FPS)[:_READ_FRAMES])
+    info = probe(path)
+    small = small_frames(info, FilmFrames(info).grid_numbers(_FPS)[:_READ_FRAMES], _READ_SHORT_SIDE_PX)
     return np.stack(grey_frames(small, _READ_SHORT_SIDE_PX))
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import numpy as np
 
+from curation.clips.frames import ClipFrames
 from curation.scorers.overlays.agencies import TEMPLATE_SIZE, lasting_detail, reduced
 from curation.scorers.overlays.bars import Rect
-from curation.video.clip_frames import sample_luma
 from tests.networks.videos import LISTS, find_files
 
 
@@ -22,7 +22,7 @@ def main(folder: str, out: str) -> None:
     examples: dict[str, list[np.ndarray]] = {}
     boxes, size = {}, np.array(TEMPLATE_SIZE)
     for path, video in find_files(json.loads(LISTS["agencies"].read_text()), Path(folder)).items():
-        detail = lasting_detail(sample_luma(path.read_bytes())[0])
+        detail = lasting_detail(ClipFrames(path.read_bytes()).decode().sampled)
         start, end = np.reshape(video["box"], (2, 2)) * detail.shape[::-1]
         scale = max((end - start) / size)
         whole = reduced(detail, scale, (start[1] + end[1] - scale * size[1]) / 2, TEMPLATE_SIZE)

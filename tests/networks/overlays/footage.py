@@ -29,8 +29,8 @@ import numpy as np
 from curation.scorers.overlays._planes import most_different
 from curation.scorers.overlays.bars import Luma, Rect, evenly, inside_bars
 from curation.scorers.text.fast_text import FastTextArea
+from curation.video import views
 from curation.video.frames import FilmFrames
-from curation.video.luma import SourceLuma
 from curation.video.probe import probe
 from tests.networks.videos import LISTS, Video, find_files, may_train_on
 
@@ -112,11 +112,8 @@ def decoded(path: Path, until_s: float) -> Luma:
     """The frames that scorers get, from the video's start."""
     info = probe(path)
     frames = FilmFrames(info)
-    grid = frames.grid(FPS)[: round(FPS * max(until_s, 16)) + 1]  # later frames show what the video's shots share
-    luma, numbers = SourceLuma(info, grid), np.searchsorted(info.pts, grid)
-    for number, frame in frames.exact(np.unique(numbers)):
-        luma.see(number, frame)
-    return np.stack([luma.detail[number] for number in numbers.tolist() if number in luma.detail])
+    grid = frames.grid_numbers(FPS)[: round(FPS * max(until_s, 16)) + 1]  # later frames show what the shots share
+    return np.stack([views.luma(frame, info, views.detail_size(info)) for _, frame in frames.exact(grid)])
 
 
 def _box(edges: Any) -> Rect:

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 import clipmill
+from curation.clips.evidence import read_evidence
 from curation.dataset.made_from import OF_SHARDS, why_export_is_stale
 from curation.dataset.versions import Versions
 from curation.errors import CannotDecode
@@ -71,6 +72,10 @@ def out(original, tmp_path):
     return Path(shutil.copytree(original / "out", tmp_path / "out"))
 
 
+def member(dataset, row, name):
+    return dataset.media.read(row["media_file"], row[f"{name}_offset"], row[f"{name}_size"])
+
+
 def traces(root):
     """What must be in no file afterwards: the clips' bytes, thumbnails (also as in a report), ids and names."""
     import base64
@@ -78,10 +83,8 @@ def traces(root):
     dataset, found = Dataset(root), [b"takedown.mp4", b"upload.mp4"]
     for row in dataset.clips().to_pylist():
         if "takedown" in row["source_uri"]:
-            jpeg = dataset.storage.read_range(
-                f"media/{row['media_file']}", row["thumbnail_offset"], row["thumbnail_size"]
-            )
-            found += [dataset.clip_bytes(row)[-2000:], jpeg, base64.b64encode(jpeg)]
+            jpeg = member(dataset, row, "thumbnail")
+            found += [dataset.clip_bytes(row)[-2000:], jpeg, base64.b64encode(jpeg), member(dataset, row, "evidence")]
             found += [row["clip_id"].encode(), row["source_id"].encode()]
     return found
 
@@ -90,6 +93,8 @@ def assert_whole(root):
     """Every clip that a table, a decision or an index names can be read."""
     clips = clipmill.open(root)
     assert all(clip.read_bytes() for clip in clips if clip.media_file != "pruned")
+    for row in (dataset := Dataset(root)).clips().to_pylist():
+        assert row["media_file"] == "pruned" or read_evidence(member(dataset, row, "evidence")).min_s == 0.5
     for name in clips.decisions:
         assert len(clips.decision(name)) == read_decision(Dataset(root), name)["clips"]["kept"]
     for url in find_shards([f"{root}/shards/*/*.tar"]):

@@ -50,7 +50,7 @@ def test_the_command_shows_where_a_job_splits_without_a_cut() -> None:
     """No cut is wholly certain, so that all of them are rejected candidates here."""
     arguments = [str(small_bikes()), "--min-confidence", "1"]
     shown = json.loads(CliRunner().invoke(cuts_command, [*arguments, "--json"]).stdout)
-    parts = SourceStage(SourceSettings(motion=False, min_confidence=1)).run(small_bikes())
+    parts = SourceStage(SourceSettings(min_confidence=1)).run(small_bikes())
     starts = {clip.row["start_frame"] for part in parts if isinstance(part, Segment) for clip in part.clips}
     assert shown["cuts"] == []
     assert 137 in starts <= {each["end_frame"] for each in shown["doubtful"]}

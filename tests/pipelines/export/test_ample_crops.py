@@ -5,13 +5,14 @@ import pytest
 
 import clipmill
 from curation.clips.delivery import plan_delivery
-from curation.scorers.frames import ClipFrames
+from curation.clips.frames import ClipFrames
+from curation.scorers.frames import scene_of
 from curation.scorers.overlays._repair import Overlay, Timeline, best_repair
 from curation.scorers.overlays._subject import weights_of
 from curation.scorers.overlays.bars import Rect
 from curation.scorers.overlays.crop import Cropper
 from curation.scorers.overlays.marks import Subject, repair_columns
-from curation.video.luma import Timing
+from curation.scoring.scorer import ClipInput
 from tests.synthetic import make_dataset
 
 pytestmark = pytest.mark.quick
@@ -85,9 +86,12 @@ def test_a_reviewed_crop_stays_although_the_search_would_spare_more_of_the_subje
 
 @pytest.mark.parametrize(("name", "width"), [("large", 358), ("small", 512), ("without its subject", 512)])
 def test_the_scores_of_quality_measure_a_crop_that_is_delivered_and_no_scrap(name, width):
-    row, timing = CLIPS[name], Timing(np.array([0, 25]), np.arange(51) / 25)
-    frames = ClipFrames(np.zeros((2, 288, 512), np.uint8), np.zeros((50, 72, 128), np.uint8), timing, row, b"")
-    assert frames.scene(row).sampled.shape[2] == pytest.approx(width, abs=2)
+    row, frames = CLIPS[name], ClipFrames(b"")
+    frames.sampled, frames.run = np.zeros((2, 288, 512), np.uint8), np.zeros((50, 72, 128), np.uint8)
+    frames.edges_s = np.arange(51) / 25
+    assert scene_of(ClipInput(None, None, b"", row, decoded=frames), row).sampled.shape[2] == pytest.approx(
+        width, abs=2
+    )
 
 
 @pytest.mark.parametrize(("subject", "is_cropped"), [(None, True), (1.0, False)])

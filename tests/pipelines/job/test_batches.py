@@ -26,18 +26,19 @@ from pipelines.job.execution.on_ray import RayExecutor
 from pipelines.job.resources.demands import Pool
 from pipelines.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, said, serving
+from tests.curation.clip_bytes import mp4
 from workers.on_ray import BatchWorker
 from workers.process import Entered
 from workers.scoring import ScorerActor
 from workers.wire import Size, message, messages, pack, unpack
 
 ray.cloudpickle.register_pickle_by_value(sys.modules[__name__])
+VIDEO = mp4(np.zeros((3, 64, 64, 3), np.uint8))
 ROWS = pa.schema([("clip_id", pa.string()), ("gate", pa.string())])
 
 
 def segment_of(*names, gate=None):
-    frames = [np.zeros((64, 64, 3), np.uint8)] * 3
-    clips = [FinishedClip({"clip_id": name, "gate": gate}, b"", b"", frames) for name in names]
+    clips = [FinishedClip({"clip_id": name, "gate": gate}, VIDEO) for name in names]
     return message("segment", names[0], {"source_id": names[0], "index": 0}, pack(Segment(names[0], 0, clips, ROWS)))
 
 

@@ -11,8 +11,8 @@ import pytest
 
 import clipmill
 from clipmill import Frames, scorer
+from curation.clips.frames import ClipFrames
 from curation.scorers.overlays.scorer import Overlays
-from curation.video.clip_frames import sample_clip
 from pipelines.catalog.dataset import Dataset
 from pipelines.export.shards.write import export
 from pipelines.trainers.run import Order, preview
@@ -97,7 +97,7 @@ def test_a_captioner_is_not_shown_the_bars(videos, tmp_path, video):
     for body in server.asked[-2:]:  # those before them tried the server out
         part = body["messages"][0]["content"][0]
         data = base64.b64decode(part[part["type"]]["url"].partition(",")[2])
-        height, width = sample_clip(data, None, 1000)[0].shape[1:3] if b"ftyp" in data[:12] else image_size(data)
+        height, width = ClipFrames(data).rgb(None, 1000)[0].shape[1:3] if b"ftyp" in data[:12] else image_size(data)
         assert width / height == pytest.approx(640 / 272, rel=0.04)
 
 

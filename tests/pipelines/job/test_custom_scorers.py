@@ -77,8 +77,7 @@ def length(offset=0):
 
 
 @pytest.mark.long
-def test_scorers_get_what_they_declare_and_share_the_decode(curate, monkeypatch):
-    monkeypatch.setattr("curation.video.clip_frames.sample_clip", None)
+def test_scorers_get_what_they_declare(curate):
     clips = curate(
         quick(lambda keys, motion_coarse: f"{keys} {motion_coarse > 0}", "both", kind="text"),
         quick(lambda frames: str(frames.shape), "keys", kind="label"),

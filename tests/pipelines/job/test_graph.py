@@ -20,9 +20,8 @@ def tasks_by_stage(spec):
 @pytest.mark.parametrize("profile", ["offline", "paper"])
 def test_every_model_is_loaded_in_one_stage(profile: str) -> None:
     spec = parse_spec({"input": {"uris": ["a.mp4"]}, "models": {"profile": profile}}, "test")
-    loaded = Counter(
-        role for tasks in tasks_by_stage(spec) for role in {c.role for t in tasks for c in t.choices.values()}
-    )
+    stages = [[task for task in spec.scoring_tasks() if task.in_reader], *tasks_by_stage(spec)]
+    loaded = Counter(role for tasks in stages for role in {c.role for t in tasks for c in t.choices.values()})
     assert loaded == dict.fromkeys(spec.choices(), 1)
 
 
@@ -30,9 +29,9 @@ def test_every_model_is_loaded_in_one_stage(profile: str) -> None:
     ("models", "stages"),
     [
         ({"profile": "paper"}, ["text", "flow", "captions", "images"]),
-        ({"profile": "offline"}, ["text", "flow", "images"]),
-        ({"profile": "off", "roles": {"caption_spatial": "coca_vit_l14"}}, ["text", "captions"]),
-        ({"profile": "off"}, ["text"]),
+        ({"profile": "offline"}, ["flow", "images"]),
+        ({"profile": "off", "roles": {"caption_spatial": "coca_vit_l14"}}, ["captions"]),
+        ({"profile": "off"}, []),
     ],
 )
 def test_stages_that_are_on_in_their_order(models: dict[str, Any], stages: list[str]) -> None:

@@ -16,7 +16,7 @@ from curation.cuts.cut import Cut
 from curation.cuts.ranges import Range, joined, split, tapered
 from curation.dataset.steps import FOLDER
 from curation.source import _shots as source_shots
-from curation.source._clips import _ClipMaker
+from curation.source import _stage as source_stage
 from curation.storage.storage import Storage
 from curation.video import frames as video_frames
 from curation.video.probe import probe
@@ -88,8 +88,8 @@ class Workers:
 
 
 def set_length(patch: pytest.MonkeyPatch, length: int = LENGTH) -> None:
-    original = Spec.settings_for
-    patch.setattr(Spec, "settings_for", lambda *arguments: replace(original(*arguments), range_frames=length))
+    original = Spec.source_settings
+    patch.setattr(Spec, "source_settings", lambda *arguments: replace(original(*arguments), range_frames=length))
 
 
 def run(spec: Spec, workers: Workers | int, length: int = LENGTH, **options: Any) -> Dataset:
@@ -144,9 +144,9 @@ def whole(video: Path) -> Dataset:
 def steps_run(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Of each step, `cuts` or `clips`."""
     names: list[str] = []
-    for owner, method, name in ((source_shots._Shots, "_search", "cuts"), (_ClipMaker, "segments", "clips")):
+    for owner, method, name in ((source_shots._Shots, "search", "cuts"), (source_stage, "_segments", "clips")):
         original = getattr(owner, method)
-        monkeypatch.setattr(owner, method, lambda *given, f=original, name=name: names.append(name) or f(*given))
+        monkeypatch.setattr(owner, method, lambda *a, f=original, name=name, **k: names.append(name) or f(*a, **k))
     return names
 
 
@@ -220,15 +220,11 @@ def test_ranges_give_the_dataset_of_the_whole_show_progress_and_decode_only_over
     assert seen[-1][1] == whole.clips().num_rows
 
 
-@pytest.mark.parametrize("has_space", [True, False])
-def test_a_video_too_long_for_memory_is_decoded_again_only_on_a_full_disk(
-    video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, decoded: list[int], has_space: bool
+def test_a_video_too_long_for_memory_gives_the_same_dataset(
+    video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("curation.video.luma.KEPT_UP_TO_S", 0)
-    monkeypatch.setattr(source_shots, "_SAVED_FROM_PX", 0)
-    monkeypatch.setattr("curation.dataset.steps._SPARE_BYTES", 0 if has_space else 2**60)
+    monkeypatch.setattr(source_shots, "_KEPT_FRAMES", 300)
     assert stored(run(spec_of(video, tmp_path / "out"), 1)) == stored(whole)
-    assert (len(decoded) == 960 + len(EDGES) * 2 * 192) == has_space
 
 
 @pytest.mark.long
@@ -330,7 +326,7 @@ def test_frames_that_were_lost_with_a_worker_are_decoded_as_before(video: Path, 
 
 def test_damaged_steps_and_missing_media_are_made_again(video: Path, whole: Dataset, tmp_path: Path) -> None:
     interrupted(spec := spec_of(video, tmp_path / "out"), 3, 7)
-    for name in ("cuts-0.json", "cuts-1-spread.arrow", "cuts-3.arrow", "plan.json"):
+    for name in ("cuts-0.json", "cuts-3.npz", "plan.json"):
         (path,) = tmp_path.glob(f"out/{FOLDER}/*/*/{name}")
         path.write_bytes(path.read_bytes()[:40])
     min(tmp_path.glob("out/media/*.tar")).unlink()
@@ -362,7 +358,7 @@ def test_a_step_is_tried_again_and_then_fails_its_video(video: Path, whole: Data
 
 
 def test_an_error_in_a_step_is_the_videos_reason(video: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(source_shots._Shots, "frames", lambda *_: 1 / 0)
+    monkeypatch.setattr(source_shots._Shots, "search", lambda *_, **__: 1 / 0)
     (row,) = run(spec_of(video, tmp_path / "out"), 2).sources().to_pylist()
     assert (row["reason"], row["message"].split()[0]) == ("internal_error", "ZeroDivisionError")
 

@@ -62,7 +62,7 @@ def test_only_what_a_node_can_cause_is_tried_elsewhere(failed, is_tried_elsewher
 @pytest.mark.parametrize("status", [400, 429, 500, None])
 def test_what_a_server_has_answered_is_not_asked_again(status, tmp_path, nobody, monkeypatch):
     monkeypatch.setattr("curation.fetch.download.TRIES", 1)
-    actor = SourceActor(SourceSettings(motion=False), 60.0)
+    actor = SourceActor(SourceSettings(), 60.0)
     with web_server(tmp_path, lambda request: request.answer(status)) as server:
         host = server.url if status else f"http://{nobody}"
         (part,) = actor(pa.table({"uri": [f"{host}/a.mp4"]}))

@@ -37,7 +37,7 @@ def sample(tmp_path: Path) -> Dataset:
 
 
 def spec(**scores: object):  # type: ignore[no-untyped-def]
-    return parse_spec({"input": {"uris": ["x"]}, "scores": scores}, "test")
+    return parse_spec({"input": {"uris": ["x"]}, "scores": {"text": "ppocr"} | scores}, "test")
 
 
 def test_a_plan_adds_up(sample: Dataset) -> None:
@@ -257,7 +257,7 @@ def answer(sample: Dataset, tmp_path: Path, models: str, *options: str) -> list[
 def test_four_lines_say_that_a_job_without_models_leaves_the_gpus_idle(sample: Dataset, tmp_path: Path) -> None:
     lines = answer(sample, tmp_path, "{}", "--node-cpus", "112")
     assert [line.split()[0] for line in lines] == ["time", "cost", "limit", "uses"]
-    assert lines[2] == "limit  the cores: 80% of their time goes to text"
+    assert lines[2] == "limit  the cores: 100% of their time goes to decoding, cutting and scoring"
     assert lines[3] == "uses   448 of 448 cores and none of 32 GPUs: no model of this job runs on one"
 
 

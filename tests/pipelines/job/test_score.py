@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
-from statistics import mean
 from typing import Any
 
 import pyarrow as pa
@@ -19,8 +18,7 @@ import pipelines.job.curate
 from curation.dataset import schema
 from curation.dataset.segment import parquet_bytes
 from curation.scoring.finished_clip import FinishedClip
-from curation.scoring.plan import given_by
-from curation.stored_clip import StoredClipStage
+from curation.scoring.plan import by_stage, given_by
 from pipelines.api.whole_job import curate, score
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import bounds_of, outdated, read_decision
@@ -38,6 +36,7 @@ from tests.pipelines.decisions import decide
 from tests.pipelines.job.in_process import InProcess, in_process
 from tests.pipelines.job.jobs import content, end_before_decision
 from tests.pipelines.job.kill_points import before_each_change
+from workers.scoring import ScorerActor
 
 OFF = {"scores": {"motion": "off", "text": "off"}}
 MOTION = {"scores": {"motion": "coarse", "text": "off"}}
@@ -78,24 +77,24 @@ def rows(dataset: Dataset) -> dict[str, dict[str, Any]]:
     return {row["clip_id"]: row for row in dataset.clips().to_pylist()}
 
 
-def niqe_of_stored_clip(dataset: Dataset, row: dict[str, Any], folder: Path) -> list[float] | None:
-    """Return the score from a job whose only video is the clip."""
-    video = folder / f"{row['clip_id']}.mp4"
-    video.write_bytes(dataset.clip_bytes(row))
-    alone = curate(job(folder / video.stem, **ON, input={"uris": [str(video)]}, cuts={"detector": "off"}))
-    return alone.clips(["niqe"])["niqe"][0].as_py()
+def without_pointers(row: dict[str, Any]) -> dict[str, Any]:
+    """A thumbnail is from the clean range, so its size and the places in the tar depend on the scores."""
+    return {name: row[name] for name in row.keys() - set(schema.POINTERS)}
+
+
+def test_clips_get_the_same_scores_in_a_pool_that_only_inspects(here: InProcess, tmp_path: Path) -> None:
+    small = MOTION | {"input": {"uris": [str(small_bikes())]}}
+    apart = job(tmp_path / "apart", **small, resources={"inspect": {"actors": 1}})
+    assert list(by_stage(apart.scoring_tasks())) == ["inspect"]
+    found, expected = rows(curate(apart)), rows(curate(job(tmp_path / "together", **small)))
+    assert found == expected
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("sees_other_shots", [True, False], ids=["by default", "shot by shot"])
 def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
-    here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sees_other_shots: bool
+    here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With real models, and a film that is large enough for them."""
-    # The overlay network is also shown what a source's shots share, which a stored clip cannot know.
-    close = {"title_card", "screen_recording", "inset", "overlay_left"} if sees_other_shots else set()
-    if not sees_other_shots:
-        monkeypatch.setattr("curation.scorers.overlays.overlays.shared_edges", lambda _: None)
     large = {"input": {"uris": [str(film("bikes.mp4")), str(film("carphone_pristine.mp4"))]}}
     dataset = curate(job(tmp_path / "out", **OFF, **large))
     spec, before = job(dataset.storage.local(), **ON, **large), rows(dataset)
@@ -103,26 +102,12 @@ def test_scores_that_come_later_are_those_of_a_job_that_had_them_on(
     whole = rows(curate(job(tmp_path / "whole", **ON, **large)))
     after = rows(dataset)
     assert after.keys() == whole.keys()
-    from_2_fps = {"motion_coarse", *(name for name in schema.CLIPS.names if name.startswith("flow_"))}
-    from_film = {name for name in schema.CLIPS.names if name.startswith(("media_", "thumbnail_"))}
-    encoded_again = 0
     for clip_id, row in after.items():
-        assert {name: row[name] for name in from_film} == {name: before[clip_id][name] for name in from_film}
-        assert row["motion_coarse"] == pytest.approx(whole[clip_id]["motion_coarse"], rel=0.03)
-        if row["copied_s"] < row["duration_s"]:
-            encoded_again += 1
-            assert row["niqe"] == niqe_of_stored_clip(dataset, row, tmp_path)
-            if row["niqe"]:  # encoding moves that of a blurred clip by a sixth
-                assert mean(row["niqe"]) == pytest.approx(mean(whole[clip_id]["niqe"]), rel=0.2)
-            continue
-        # In its source, the detector also sees the shots beside the clip.
-        assert row["continuity"] == pytest.approx(whole[clip_id]["continuity"], abs=0.1)
-        for name in (
-            row.keys() - from_2_fps - from_film - {"continuity", "near_duplicate", "duplicate_of", "nearest_clip"}
-        ):
-            expected = whole[clip_id][name]
-            assert row[name] == (pytest.approx(expected, rel=0.03) if name in close else expected), name
-    assert 0 < encoded_again < len(after)
+        assert {name: row[name] for name in schema.POINTERS} == {
+            name: before[clip_id][name] for name in schema.POINTERS
+        }
+        assert without_pointers(row) == without_pointers(whole[clip_id])
+    assert 0 < sum(row["copied_s"] < row["duration_s"] for row in after.values()) < len(after)
     assert {row["near_duplicate_model"] for row in after.values()} == {whole[clip_id]["embedding_model"]}
     assert all(row["images_s"] > 0 for row in dataset.sources().to_pylist())
     assert "<code>niqe</code></h3>" in dataset.storage.read("report.html").decode()
@@ -145,10 +130,11 @@ def test_no_kill_loses_a_score_or_has_it_measured_twice(
 ) -> None:
     """Killed at every change to the dataset, before it or after it, and run again."""
 
-    def measure(_: object, clip: FinishedClip, film_frames: int, _findings: object) -> None:
-        clip.row |= {"motion_coarse": float(film_frames + len(clip.data)), "motion_coarse_model": "farneback"}
+    def measure(_: object, clips: list[FinishedClip]) -> None:
+        for clip in clips:
+            clip.row |= {"motion_coarse": float(len(clip.data)), "motion_coarse_model": "farneback"}
 
-    monkeypatch.setattr(StoredClipStage, "take_up", measure)
+    monkeypatch.setattr(ScorerActor, "apply", measure)
     monkeypatch.setattr("pipelines.job.score.told", lambda *_: nullcontext())
     end_before_decision(monkeypatch)  # tested with jobs
     monkeypatch.setattr(

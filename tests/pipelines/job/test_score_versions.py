@@ -140,7 +140,7 @@ def test_a_filter_on_a_score_in_both_versions_warns(root, tmp_path):
 
 def test_the_profile_paper_measures_motion_as_the_paper_does():
     paper = job("in", "out", models={"profile": "paper"})
-    assert paper.settings_for(paper.scoring_tasks(), (), None).paper_motion
+    assert paper.scoring_tasks()[0].models()["motion_coarse"] == "farneback+clip"
 
 
 def test_an_unknown_version_is_refused():

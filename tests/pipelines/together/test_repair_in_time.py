@@ -18,10 +18,7 @@ import clipmill
 from curation.clips.clean_range import CleanRange, clean_range, range_columns
 from curation.clips.correction import correction_of
 from curation.rules.rules import parse_rules
-from curation.scoring.cropping import cropped_frames
 from curation.scoring.finished_clip import FinishedClip
-from curation.scoring.runner import clip_input
-from curation.source._clips import _move_thumbnail_into_range
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.tables.media import clip_thumbnail
 from pipelines.catalog.verdicts.stale import stale_scores
@@ -228,8 +225,8 @@ def test_a_merge_and_the_removal_of_another_video_keep_the_trim(out, tmp_path):
 
 def test_the_thumbnail_is_not_of_the_frames_that_are_trimmed_off(curated):
     (clip,) = clipmill.open(curated)
-    late = FinishedClip(dict(clip) | range_columns(CleanRange(0, 25, 0.0, 1.0)), clip.read_bytes(), b"")
-    _move_thumbnail_into_range(late)
+    late = FinishedClip(dict(clip) | range_columns(CleanRange(0, 25, 0.0, 1.0)), clip.read_bytes(), None)
+    late.add_thumbnail()
     image = cv2.imdecode(np.frombuffer(late.thumbnail, np.uint8), cv2.IMREAD_COLOR_RGB)
     assert shows_title(image[None]).all()
     first = clip_thumbnail(kept(curated).dataset, clip, "first", clean_range(clip))
@@ -238,10 +235,11 @@ def test_the_thumbnail_is_not_of_the_frames_that_are_trimmed_off(curated):
 
 def test_a_scorer_that_decodes_the_clip_itself_sees_the_trimmed_one(curated):
     (clip,) = clipmill.open(curated)
-    given = FinishedClip(dict(clip), clip.read_bytes(), b"")
-    given.cropped = cropped_frames(given, clip.delivery.box, key_frames=True, trim=clean_range(clip))
+    given = clipmill.ClipInput(
+        None, None, clip.read_bytes(), dict(clip), crop=clip.delivery.box, trim=clean_range(clip)
+    )
     for wanted, count in ((clipmill.Frames(), 3), (clipmill.Frames(fps=5), 5 * (5 - clip.clean_start_s))):
-        frames = clip_input(given, wanted).frames
+        frames, _ = given.sample(wanted)
         assert len(frames) == pytest.approx(count, abs=1)
         assert not shows_title(frames).any()
 

@@ -13,7 +13,6 @@ import pytest
 from curation.errors import CannotScore
 from curation.scorers.captions import _attempts, chat_api
 from curation.scorers.captions.asking import PROMPT_OF, presets, prompt
-from curation.scoring.finished_clip import FinishedClip
 from curation.weights.registry import load
 from pipelines.errors import Refused
 from pipelines.job.preflight import check_weights
@@ -22,6 +21,7 @@ from pipelines.spec.changes import allow_named_key
 from pipelines.store.missing_scores import measures_of_tasks
 from tests.chat_server import KEY, MODEL, ChatServer, Reply, said, serving
 from tests.curation.clip_bytes import mp4
+from tests.curation.inspected import showing
 from tests.curation.scorers.loaded_models import Scorers
 from tests.media import film_frames
 
@@ -210,8 +210,8 @@ def test_a_stage_writes_short_and_long_captions_with_their_flaws_and_counts_toke
     choices = spec(server, ("caption_short", "caption_long"), read_once=False, frames=2, size=64).models.choices()
     stage = Scorers(**{role: load(choice) for role, choice in choices.items()})
     shot = film_frames("bikes.mp4", 50)[30:50]
-    good = FinishedClip({"clip_id": "x", "duration_s": 0.8}, mp4(shot), b"", list(shot[[0, 10, -1]]))
-    broken = FinishedClip({"clip_id": "y", "duration_s": 0.8}, b"not a film", b"", good.frames)
+    good = showing({"clip_id": "x", "duration_s": 0.8}, shot[[0, 10, -1]], mp4(shot))
+    broken = showing({"clip_id": "y", "duration_s": 0.8}, shot[[0, 10, -1]], b"not a film")
     stage.run([good, broken])
     assert good.row["caption_short"] == "Two cyclists pass a truck."
     assert (good.row["caption_short_flaw"], good.row["caption_long_flaw"]) == (None, "cut_off")

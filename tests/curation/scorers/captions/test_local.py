@@ -12,11 +12,11 @@ from curation.scorers.captions._reading import Answer, Reading
 from curation.scorers.captions.asking import Question, TimedFrames
 from curation.scorers.captions.local import finished
 from curation.scoring import int8 as _int8
-from curation.scoring.finished_clip import FinishedClip
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import Choice, load, name_of
 from pipelines.spec import SpecError, parse_spec
 from tests.curation import tiny_vlm
+from tests.curation.inspected import showing
 from tests.curation.scorers.loaded_models import Scorers
 from tests.large_models import pull
 from tests.media import film_frames
@@ -41,7 +41,7 @@ def test_all_roles_share_one_model_and_encode_each_frame_once(smolvlm: Path) -> 
     (shared,) = {model._model for model in models.values()}
     encoded = []
     shared.model.model.vision_model.encoder.post_layernorm.register_forward_hook(lambda *_: encoded.append(1))
-    clip = FinishedClip({"duration_s": 0.8}, b"", b"", list(film_frames("bikes.mp4", 21)[::10]))
+    clip = showing({"duration_s": 0.8}, list(film_frames("bikes.mp4", 21)[::10]))
     Scorers(**{f"caption_{kind}": model for kind, model in models.items()}).run([clip])
     assert (len(encoded), shared._encoded) == (3, {})
     for kind, choice in choices(smolvlm).items():
