@@ -158,6 +158,7 @@ class Inputs:
             "concept_videos": [first | {"part": "test", "clips": shown}],
             "clean_videos": listed,
             "edited_videos": [],
+            "varied_videos": [],
             "clean_footage": [listed[0] | {"footage": "jump_cuts"}],
             "broadcasts": [listed[0] | {"broadcast": "a", "clips": [listed[0]["clips"][0] | {"play": True}]}],
             "single_shots": listed,

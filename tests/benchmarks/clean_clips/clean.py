@@ -3,13 +3,13 @@
     python -m tests.benchmarks.clean_clips.clean FOLDER WORK [--part tuning] [--no-filters]
         [--checkout OTHER] [--kind phone]
 
-FOLDER holds the videos of clean_videos.json and edited_videos.json, under any names. WORK gets a folder for each
+FOLDER holds the videos of the three `LISTS`, under any names. WORK gets a folder for each
 version of the code, with the datasets; a second run skips the finished steps. Its contact sheets show each usable clip
 that is lost, with the rule behind the loss, and the delivered clips that clean_judge.py has no verdict on. Choose
 nothing by the part `test`. The row `exact` has edited_videos.json, whose transitions are labelled to the frame.
 
     clean          no cut, overlay, bar or regular repeat is left, and it is no title card, screen, composite or still,
-                   nor blurred, shaky or dark; animation may repeat frames
+                   nor blurred, shaky, dark or on its side; animation may repeat frames
     flawed end     it begins or ends inside a transition, or with up to 0.5 s of another shot
     unharmed       no needless crop; 90 % of each face and 75 % of the subject are kept; no real frame is deleted, and
                    none moves by over 0.1 s
@@ -37,7 +37,7 @@ from tests.benchmarks.harness import print_table, read_list, with_interval
 
 Tally = dict[str, tuple[int, int]]
 """For each measure, the count and the total of one video."""
-LISTS = ("clean_videos", "edited_videos")
+LISTS = ("clean_videos", "edited_videos", "varied_videos")
 
 
 def labelled_clips(exported: Sequence[Delivered], video: Labels) -> list[Delivered]:

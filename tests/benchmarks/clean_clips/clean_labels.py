@@ -1,4 +1,4 @@
-"""The labels of clean_videos.json and edited_videos.json, and what they say of a delivered clip.
+"""The labels of clean_videos.json, edited_videos.json and varied_videos.json, and what they say of a delivered clip.
 
 A video has a `kind`, `transitions_s` (start and end; equal for a hard cut) and `clips`. Its labels begin at `from_s`
 and end at `until_s`, if these are given, and say nothing of cuts in its `doubtful_s`. `speed` marks those from which
@@ -10,6 +10,7 @@ the benchmarks of speed and of exports take their videos, and `stock_mark` names
 - `faces` and `subject`: boxes that a crop must keep. Only clips with overlays need them.
 - `true_fps`, if frames repeat in a regular pattern. In animation that is no flaw.
 - `defects` that nothing repairs. Title cards, screens and composites are `graphics`; text in the scene is no defect.
+- `turns`, if it lies on its side: so many quarter turns counter-clockwise make it upright.
 - `camera`, where the move is clear.
 
 In edited_videos.json, times are exact to the frame: `transition_kinds` names each transition, and a clip's `frames` are
@@ -27,7 +28,7 @@ from tests.benchmarks.harness import find_listed, read_list
 
 Labels = dict[str, Any]
 Box = Sequence[float]
-KINDS = ("stock", "animation", "edited", "phone", "talking", "robots", "film")
+KINDS = ("stock", "animation", "edited", "phone", "talking", "robots", "film", "drama", "advert", "game", "night")
 WHOLE = (0, 0, 100, 100)
 MAX_CLIPS = 4  # of one video, unless it is a film
 MIN_CLIP_S = 2.0
@@ -49,7 +50,7 @@ class Delivered:
     """A clip as a trainer gets it, in terms of its source video.
 
     `deleted` counts missing frames that were no repeats. `drift_s` is how far frames moved in time against each other.
-    A clip is not `recognized` if its frames were not found in the source.
+    A clip is not `recognized` if its frames were not found in the source. `turns` is as in the labels.
     """
 
     start_s: float
@@ -59,6 +60,7 @@ class Delivered:
     deleted: int = 0
     drift_s: float = 0.0
     recognized: bool = True
+    turns: int = 0
 
 
 def find_videos(
@@ -101,6 +103,8 @@ def flaws(clip: Delivered, video: Labels) -> set[str]:
     left, top, right, bottom = clip.box
     for label in labels:
         found.update(label.get("defects", ()))
+        if clip.turns != label.get("turns", 0):
+            found.add("on its side")
         for name in ("logo", "subtitles"):
             if any(_shows(clip.box, box) for box in _during(clip, label.get(name, ()))):
                 found.add(name)

@@ -1,7 +1,8 @@
 """Which frames and which rectangle of its source an exported clip shows, found from the pixels alone."""
 
 import itertools
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO
 
@@ -53,9 +54,13 @@ def decode(file: Path | BinaryIO, from_s: float = -np.inf, until_s: float = np.i
 
 
 def locate(clip: Video, source: Video) -> Delivered:
-    """Raises ValueError if the clip is not a part of the source at the source's scale."""
+    """Raises ValueError if the clip is not a part of the source at the source's scale, upright or on its side."""
+    for turns in (1, 3) if _fits(np.rot90(clip.frames[0]), source) and not _fits(clip.frames[0], source) else ():
+        turned_back = Video([np.ascontiguousarray(np.rot90(frame, -turns)) for frame in clip.frames], clip.times_s)
+        with suppress(ValueError):
+            return replace(locate(turned_back, source), turns=turns)
     (height, width), (full_height, full_width) = clip.frames[0].shape, source.frames[0].shape
-    if height > full_height or width > full_width:
+    if not _fits(clip.frames[0], source):
         raise ValueError(f"the clip is {width}x{height}, and its source only {full_width}x{full_height}")
     x, y = _corner(clip, source)
     theirs = _vectors([frame[y : y + height, x : x + width] for frame in source.frames])
@@ -73,6 +78,10 @@ def locate(clip: Video, source: Video) -> Delivered:
         deleted=_deleted(theirs, path),
         drift_s=_drift_s(costs, path, clip.times_s[:-1], source.times_s[:-1]),
     )
+
+
+def _fits(frame: np.ndarray, source: Video) -> bool:
+    return bool(np.less_equal(frame.shape, source.frames[0].shape).all())
 
 
 def _corner(clip: Video, source: Video) -> tuple[int, int]:
