@@ -67,8 +67,7 @@ _OVERLAY_MARGIN = 0.02  # of the shorter side: an overlay's box is about so much
 
 Size = tuple[int, int]
 """(width, height) in pixels."""
-Audio = Literal["keep", "drop", "always", "silence"]
-"""`always`: a clip without audio gets a silent track. `silence`: every clip does."""
+Audio = Literal["keep", "drop"]
 
 
 class Box(NamedTuple):

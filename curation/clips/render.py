@@ -43,7 +43,6 @@ _COMPACT = {"preset": "veryfast", "qp": "22", "bf": "3", "g": "60"}
 # B-frames save as many bytes as subq=1 in less time, and a loader skips those that it does not need.
 _LIKE_SOURCE = {"g": "60"}
 _FINEST_QP, _PSNR_DB = 16, 43.5  # with B-frames, QP 16 is as good as `_X264`
-_SILENCE_HZ = 48000
 
 
 def render(data: bytes, delivery: Delivery) -> bytes:
@@ -153,12 +152,11 @@ class _Audio:
     """The audio of a delivery. That of a whole clip is copied; a part of it is cut to the sample, and encoded."""
 
     def __init__(self, container: InputContainer, info: VideoInfo, delivery: Delivery) -> None:
-        self._wanted = delivery.format.audio
         self._is_whole = not (delivery.span or delivery.pieces or delivery.format.fps)
         self._start_s = int(info.pts[delivery.span.start if delivery.span else 0]) * info.time_base
         self._reader: SoundReader | None = None
         self._packets: list[av.Packet] = []
-        if info.audio and self._wanted in ("keep", "always"):
+        if info.audio and delivery.format.audio == "keep":
             self._reader = SoundReader(container.streams.audio[0])
             self._packets = [packet for packet in container.demux(self._reader.stream) if packet.size]
             for packet in self._packets:
@@ -173,13 +171,7 @@ class _Audio:
         elif self._reader is not None:
             # Filled, because musubi-tuner stops at audio that ends 25 ms before the frames.
             found = self._reader.samples(self._start_s + start_s, self._start_s + end_s, fill=True)
-        return found or (_silence(end_s - start_s) if self._wanted in ("always", "silence") else None)
-
-
-def _silence(seconds: Fraction) -> Sound:
-    frame = av.AudioFrame.from_ndarray(np.zeros((2, round(seconds * _SILENCE_HZ)), np.float32), "fltp", "stereo")
-    frame.sample_rate, frame.pts, frame.time_base = _SILENCE_HZ, 0, Fraction(1, _SILENCE_HZ)
-    return Sound(frames=[frame], sample_rate=_SILENCE_HZ, layout="stereo")
+        return found
 
 
 # ----------------------------------------------------------------------------------------------------------------------

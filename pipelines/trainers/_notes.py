@@ -27,11 +27,10 @@ def notes(plan: ExportPlan, trainer: Trainer) -> list[str]:
                 f"as their frame rate is not a multiple of {rate} fps"
             )
             found.append(Advised(judder, "; --even-motion interpolates frames instead", "even_motion"))
-    if silent := sum(len(clip.stretches) for clip in plan.clips if clip.silent):
+    if trainer.needs_audio and (without := _files(clip for clip in plan.clips if not clip.row["has_audio"])):
         found.append(
-            f"{silent} of {plural(sum(sizes), 'file has', 'files have')} no audio and get a silent track, "
-            "or the trainer would skip them; "
-            "to train on video alone, pass --skip-audio to preprocess.sh and remove training_strategy.audio"
+            f"{without} of {plural(sum(sizes), 'file has', 'files have')} no audio, and {trainer.name} uses those only "
+            "to train on video alone: pass --skip-audio to preprocess.sh, and remove training_strategy.audio"
         )
     found += _audio_notes(plan, trainer, sum(sizes)) + _caption_notes(plan, sum(sizes))
     if masked := sum(map(bool, plan.masks().values())):
@@ -42,15 +41,14 @@ def notes(plan: ExportPlan, trainer: Trainer) -> list[str]:
         )
     batch_size = trainer.batch_size
     if batch_size and (small := sum(number < batch_size for number in sizes)):
-        found.append(
-            f"{small} of {len(sizes)} buckets are repeated to fill a batch of {batch_size}; "
-            "set --batch-size to your batch size x GPUs x gradient accumulation steps"
-        )
+        fact = f"{small} of {len(sizes)} buckets are repeated to fill a batch of {batch_size}"
+        found.append(Advised(fact, "; set --batch-size to your batch size x GPUs x gradient accumulation steps"))
     elif trainer.full_buckets and not batch_size and (single := sizes.count(1)):
-        found.append(
+        fact = (
             f"{single} of {len(sizes)} buckets hold one clip, and {trainer.name} drops a bucket that does not fill a "
-            "batch on all GPUs; --max-sizes and fewer --frames make fuller ones"
+            "batch on all GPUs"
         )
+        found.append(Advised(fact, "; --max-sizes and fewer --frames make fuller ones"))
     return found
 
 
@@ -92,11 +90,11 @@ def _caption_notes(plan: ExportPlan, files: int) -> list[str]:
             "as their clips have no caption"
         )
     if anew := sum(not piece.is_whole for clip in plan.clips if clip.anew for piece in clip.pieces(plan.model)):
-        found.append(
+        fact = (
             f"{anew} of {plural(files, 'file is', 'files are')} pieces of a longer clip and get their own caption from "
-            "the job's captioner; "
-            "--no-piece-captions skips that"
+            "the job's captioner"
         )
+        found.append(Advised(fact, "; --no-piece-captions skips that"))
     return found
 
 

@@ -12,6 +12,7 @@ from curation.scorers.captions import chat
 from curation.scorers.captions.captioners import Captioners
 from curation.scoring.scorer import KEY_FRAMES, ClipInput
 from curation.weights.packaged import WeightsUnavailable
+from curation.advice import Advised
 from curation.weights.registry import Choice, check, load
 from pipelines.catalog.dataset import DatasetError
 from pipelines.trainers._destination import Destination
@@ -122,6 +123,5 @@ def _load(choices: Mapping[str, Choice]) -> dict[str, Any]:
         device = "cuda" if is_local and gpu.memory_bytes() and not gpu.problem() else "cpu"
         return {role: load(choice, device=device) for role, choice in choices.items()}
     except WeightsUnavailable as error:
-        raise DatasetError(
-            f"pieces cannot be captioned ({error}); with --no-piece-captions they get the caption of their clip"
-        ) from None
+        advice = "; with --no-piece-captions they get the caption of their clip"
+        raise DatasetError(Advised(f"pieces cannot be captioned ({error})", advice)) from None

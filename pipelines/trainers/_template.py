@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from curation.clips.correction import correction_of
 from curation.dataset.trigger_word import has_trigger, with_placeholder_filled
 from curation.scorers.transcript import writing
-from pipelines.catalog.dataset import DatasetError
+from pipelines.trainers.option_error import OptionError
 from pipelines.trainers.target import PLAIN_TEMPLATE, QUOTED_DIALOGUE, Model
 
 OF_MODEL = "model"
@@ -19,6 +19,7 @@ _SENTENCES = ("camera", "shot", "dialogue")
 _SPOKEN = ("dialogue", "transcript")
 _FIELDS = ("trigger", "caption", *_SENTENCES, "transcript", "language")
 _NO_CONTENT = ("trigger", "camera", "shot", "language")  # alone, they do not say what a clip shows
+_OPTION = "--caption-template"
 _MOST_OF_CLIP = 0.8
 _SEPARATORS = " ,;:."
 
@@ -72,9 +73,7 @@ class Template:
             if name not in known:
                 near = difflib.get_close_matches(name, [*_FIELDS, *known])
                 hint = f" (did you mean {' or '.join(near)}?)" if near else ""
-                raise DatasetError(
-                    f"--caption-template: there is no {{{name}}}{hint}; use {', '.join(_FIELDS)} or a column's name"
-                )
+                raise OptionError(_OPTION, f"there is no {{{name}}}{hint}; use {', '.join(_FIELDS)} or a column's name")
         return [name for name in (*named, *COLUMNS, *writing.COLUMNS, writing.EDITED) if name in known]
 
     def caption(self, piece: Piece, description: str) -> str:
@@ -124,14 +123,15 @@ def _parsed(text: str) -> list[tuple[str, str, str]]:
     try:
         parts = list(string.Formatter().parse(text))
     except ValueError as error:
-        raise DatasetError(f"--caption-template: {error}; write {{{{ and }}}} for braces") from None
+        raise OptionError(_OPTION, f"{error}; write {{{{ and }}}} for braces") from None
     for _, name, digits, conversion in parts:
         if name == "" or conversion or not re.fullmatch(r"(\.\df)?", digits or ""):
-            raise DatasetError(f"--caption-template {text!r}: write a field as {{name}}, or a number as {{name:.1f}}")
+            raise OptionError(_OPTION, f"in {text!r}, write a field as {{name}}, or a number as {{name:.1f}}")
     if not any(name for _, name, _, _ in parts):
-        raise DatasetError(
-            f"--caption-template {text!r} has no field: write '{{trigger}}, {{caption}} {{camera}} {{dialogue}}' in "
-            f"single quotes, or {OF_MODEL} for the model's ready template"
+        raise OptionError(
+            _OPTION,
+            f"{text!r} has no field: write '{{trigger}}, {{caption}} {{camera}} {{dialogue}}' (in a shell, with the "
+            f"single quotes), or {OF_MODEL} for the model's ready template",
         )
     return [(literal, (name or "").replace(".", "_"), digits or "") for literal, name, digits, _ in parts]
 

@@ -17,6 +17,7 @@ from curation.lists.records import Records, read_records
 from curation.lists.text import without_controls
 from curation.scorers.captions.kinds import CAPTIONS, EDITED, clip_caption
 from pipelines.catalog.dataset import DatasetError
+from pipelines.trainers.option_error import OptionError
 
 Captioner = Callable[[Mapping[str, Any]], str]
 """From a clip's row to its caption, in one line; "" when it has none."""
@@ -35,7 +36,7 @@ def captioner(which: str | None, trigger: str = "") -> Captioner:
     trigger = " ".join(trigger.split())
     if which == "none":
         if not trigger:
-            raise DatasetError("without captions the trigger word is all that a clip is trained on: give one")
+            raise OptionError("--trigger", "without captions the trigger word is all that a clip is trained on: give one")
         return lambda row: trigger
     chosen = _chosen(which)
 

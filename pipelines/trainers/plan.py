@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
+from curation.advice import Advised
 from curation.clips.clip import Stretch
 from curation.clips.correction import MANUAL_CROP
 from curation.clips.delivery import COLUMNS, Audio, Delivery, OutputFormat, plan_delivery
@@ -40,6 +41,7 @@ from pipelines.trainers.lengths import (
     placed,
     with_lengths_for_speech,
 )
+from pipelines.trainers.option_error import OptionError
 from pipelines.trainers.sizes import Shape, Size, Sizing, size_notes
 from pipelines.trainers.target import AS_CUT, Bucket, Model
 
@@ -87,8 +89,6 @@ class Planned:
     size: Size
     stretches: tuple[Stretch, ...] = ()
     even_motion: bool = False
-    silent: bool = False
-    """It has no audio, and gets a silent track."""
     label: str = ""
     """Ends the names of its files: `Model.label`."""
     mute: bool = False
@@ -136,7 +136,7 @@ class Planned:
             clip_id = _repaired_stem(clip_id, repaired)
         if not self.stretches:
             return [(clip_id, AS_CUT)]
-        kind = "-even" * self.even_motion + "-silent" * self.silent + "-mute" * self.mute + self.label
+        kind = "-even" * self.even_motion + "-mute" * self.mute + self.label
         return [
             (f"{clip_id}-{each.start:04d}{kind}{name_part(self.masks.get(each, ()))}", Bucket(*self.size, each.frames))
             for each in self.stretches
@@ -187,6 +187,8 @@ class ExportPlan:
     renews: bool = False
     """Videos that the folder has already are written again."""
     split: str = ""
+    choices: dict[str, str] = field(default_factory=dict)
+    """What was asked for, by the names of the page Export's fields."""
     made_from: dict[str, str] = field(default_factory=dict)
     """The state of the dataset and the choices that gave this plan: see `curation.dataset.made_from`."""
 
@@ -312,7 +314,7 @@ def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, 
     decision, limit = exported.record["name"], limit_of(exported.record)
     if not len(exported.selected.clips):
         raise NothingKept(
-            f"decision {decision!r} keeps no clip: decide with wider rules (clipmill decide), or export another"
+            Advised(f"decision {decision!r} keeps no clip", ": decide with wider rules (clipmill decide), or export another")
         )
     rows = []
     for side, row in exported.rows(list(dict.fromkeys([*_COLUMNS, *columns]))):
@@ -357,7 +359,7 @@ def _cut(
     counts, longest = Counter(frames.values()), max(frames.values())
     found.lengths = tuple(length for length in lengths if length <= longest)
     if not found.lengths or all(min(row["width"], row["height"]) < model.size_step_px for row, _ in clips):
-        raise DatasetError(_too_small(len(clips), longest, lengths[0], model))
+        raise _too_small(len(clips), longest, lengths[0], model)
     shapes = {row["clip_id"]: (_shape(row, sizing), frames[row["clip_id"]]) for row, _ in clips}
     long_enough = {name: shape for name, shape in shapes.items() if shape[1] >= found.lengths[0]}
     chosen = sizing.assign(long_enough, model.size_step_px, _staying(sizing, clips))
@@ -382,7 +384,9 @@ def _cut(
             "a new folder may crop less, and ends pieces between sentences"
         )
     if not found.clips:
-        raise DatasetError(f"all {plural(len(clips), 'clip is', 'clips are')} left out: {'; '.join(found.reasons())}")
+        facts = "; ".join(reason.partition(";")[0] for reason in found.reasons())
+        advice = "".join(reason[reason.index(";") :] for reason in found.reasons() if ";" in reason)
+        raise DatasetError(Advised(f"all {plural(len(clips), 'clip is', 'clips are')} left out: {facts}", advice))
     sets = {choose(counts, model, most) for most in range(1, MOST + 1)} | {(model.longest,)}
     for other in sorted(sets - {found.lengths}, key=lambda each: (len(each), each)):
         found.others[other] = kept(counts, other) / model.rate_fps
@@ -391,10 +395,8 @@ def _cut(
 def _shape(row: Mapping[str, Any], sizing: Sizing) -> Shape:
     scale = row.get("real_scale") if sizing.real else 1
     if scale is None:
-        raise DatasetError(
-            f"--real-size: clip {row['clip_id']} has no real_scale; measure it with `clipmill score DATASET`, "
-            "or drop such clips with a rule on real_scale"
-        )
+        advice = " for --real-size; measure it with `clipmill score DATASET`, or drop such clips with a rule on it"
+        raise DatasetError(Advised(f"clip {row['clip_id']} has no real_scale", advice, "complete"))
     size = math.ceil(row["width"] * scale), math.ceil(row["height"] * scale)
     return Shape(size, is_manual=row.get(MANUAL_CROP[0]) is not None)
 
@@ -462,7 +464,7 @@ def _masks(clip: Planned, model: Model) -> dict[Stretch, Still]:
     return found
 
 
-def _too_small(clips: int, longest: int, shortest: int, model: Model) -> str:
+def _too_small(clips: int, longest: int, shortest: int, model: Model) -> DatasetError:
     """What is wrong when no clip can be used, and the way out."""
     said = (
         f"all {plural(clips, 'clip is', 'clips are')} smaller than {model.size_step_px} pixels or shorter than "
@@ -470,8 +472,8 @@ def _too_small(clips: int, longest: int, shortest: int, model: Model) -> str:
         f"({shortest / model.rate_fps:.1f} s at {model.rate_fps} fps); the longest has {longest}"
     )
     if longest > model.frame_step and not model.only_lengths:
-        return f"{said}: --frames {model.fitting(longest)} takes it"
-    return f"{said}: cut longer clips (clips.min in the job's spec)"
+        return OptionError("--frames", f"{said}: a length of {model.fitting(longest)} takes it")
+    return DatasetError(Advised(f"{said}: cut longer clips", " (clips.min in the job's spec)"))
 
 
 def _left_out(row: Mapping[str, Any], seconds: float, reason: str) -> LeftOut:

@@ -45,6 +45,11 @@ class PortableExport:
         return bool(self._record.files)
 
     @property
+    def choices(self) -> dict[str, str] | None:
+        """Those that the folder was written with, if it has recorded them."""
+        return self._record.choices
+
+    @property
     def next_step(self) -> str:
         return self._trainer.next_step(self._out)
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from curation.clips.clip import Stretch
 from curation.dataset.copies import note_copy
 from curation.dataset.made_from import digest, made_from
+from curation.scorers.captions.kinds import CAPTIONS
 from curation.storage.store_cache import as_listed
 from curation.weights.registry import Choice
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -29,11 +30,14 @@ from pipelines.trainers._template import OF_MODEL, Template
 from pipelines.trainers.captions import captioner, generated_kind
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.lengths import Lengths
+from pipelines.trainers.option_error import OptionError
 from pipelines.trainers.plan import ExportPlan, Fixed, FixedFile, NothingKept, plan
 from pipelines.trainers.sizes import Size, Sizing
 from pipelines.trainers.target import MODELS, Model, Trainer
 from pipelines.trainers.write import Record, Written, open_folder, write
 
+EXACT = "exact"
+"""In place of a number of sizes: all clips have the one that is given."""
 _FILE = re.compile(r"(?P<width>\d+)x(?P<height>\d+)x(?P<frames>\d+)/(?P<stem>[^-]+(-crop\w+)?)-(?P<start>\d+)")
 
 
@@ -114,10 +118,7 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         if removed_clips(dataset).isdisjoint(map(clip_id_of, record.files)):
             raise
         raise DatasetError(f"{error}. {folder} still holds clips of removed videos: delete that folder") from None
-    found.clips = [
-        replace(clip, even_motion=order.even_motion, silent=trainer.needs_audio and not clip.row["has_audio"])
-        for clip in found.clips
-    ]
+    found.clips = [replace(clip, even_motion=order.even_motion) for clip in found.clips]
     found.split = order.split
     if folder:
         _check_same_split(found, record, folder)
@@ -129,9 +130,27 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         _plan_piece_captions(found, dataset, order)
     found.notes = [*notes(found, trainer), *found.notes]
     if model and (trimmed := [str(frames) for frames in order.lengths or () if model.fitting(frames) != frames]):
-        found.notes.append(f"--frames {','.join(trimmed)}: shortened to {model.frame_step}n+1, as {trainer.name} would")
+        found.notes.append(f"{','.join(trimmed)} frames: shortened to {model.frame_step}n+1, as {trainer.name} would")
+    found.choices = _typed_choices(order, found)
     found.made_from = state | {"choices": _choices(order, found)}
     return found
+
+
+def _typed_choices(order: Order, found: ExportPlan) -> dict[str, str]:
+    """Return the choices that an order makes, as texts. The path of a list of captions is left out."""
+    size = order.exact_size or order.size
+    choices = {
+        "size": size and "x".join(map(str, size)),
+        "sizes": EXACT if order.exact_size else order.max_sizes,
+        "frames": order.lengths and ",".join(map(str, order.lengths)),
+        "caption": order.caption if order.caption in (*CAPTIONS, "none") else None,
+        "trigger": order.trigger,
+        "template": order.caption_template,
+        "piece_captions": "on" if order.piece_captions or any(clip.anew for clip in found.clips) else None,
+        "even_motion": "on" if order.even_motion else None,
+        "batch_size": order.batch_size,
+    }
+    return {name: str(value) for name, value in choices.items() if value not in (None, "", ())}
 
 
 def _choices(order: Order, found: ExportPlan) -> str:
@@ -185,7 +204,7 @@ def model_of(order: Order) -> Model | None:
         return trainer.model(order.model)
     except KeyError:
         names = ", ".join(each.name for each in trainer.models)
-        raise DatasetError(f"{trainer.name} does not train {order.model}; it trains: {names}") from None
+        raise OptionError("--model", f"{trainer.name} does not train {order.model}; it trains: {names}") from None
 
 
 def place(dataset: Dataset, order: Order) -> Path:
@@ -212,7 +231,7 @@ def _trainer(order: Order) -> Trainer:
         return trainer
     if trainer.batch_size is None:
         names = ", ".join(name for name, each in TRAINERS.items() if each.batch_size)
-        raise DatasetError(f"--batch-size is only for {names}; set it in the configuration of {trainer.name}")
+        raise OptionError("--batch-size", f"it is only for {names}; set it in the configuration of {trainer.name}")
     return trainer.at_batch_size(order.batch_size)
 
 
@@ -243,7 +262,7 @@ def _plan_piece_captions(found: ExportPlan, dataset: Dataset, order: Order) -> N
         if roles[kind]:
             found.clips[place] = replace(found.clips[place], anew=kind)
     if order.piece_captions and kinds and not found.captioners:
-        raise DatasetError(f"--piece-captions: the job of {dataset} has no captioner; see models.roles in its job.yaml")
+        raise OptionError("--piece-captions", "the dataset's job has no captioner; see models.roles in its job.yaml")
 
 
 def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Sizing:
@@ -252,13 +271,13 @@ def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Siz
         raise DatasetError("--max-sizes takes a number from 0 up, and does not go with --exact-size")
     step = model.size_step_px
     if order.size is not None and math.prod(order.size) < step * step:
-        raise DatasetError(f"the size is too small: {order.trainer} takes at least {step}x{step} for {model.name}")
+        raise OptionError("--size", f"the size is too small: {order.trainer} takes at least {step}x{step} for {model.name}")
     if order.exact_size is not None:
         if order.size is not None:
             raise DatasetError("give --size or --exact-size, not both")
         if any(side < step or side % step for side in order.exact_size):
             near = "x".join(str(max(step, side // step * step)) for side in order.exact_size)
-            raise DatasetError(f"--exact-size: {order.trainer} takes multiples of {step} for {model.name}: try {near}")
+            raise OptionError("--exact-size", f"{order.trainer} takes multiples of {step} for {model.name}: try {near}")
         return Sizing(order.exact_size, exact=True, full_buckets=trainer.full_buckets, real=order.real_size)
     earlier = Sizing.parse(record.sizing) if record.files and record.sizing else Sizing(model.size)
     stays_exact = earlier.exact and order.size is None and order.max_sizes is None
@@ -303,17 +322,19 @@ def _lengths(order: Order, model: Model | None) -> Lengths | None:
     if all(each is None for each in conversions) and not (order.even_motion or order.real_size):
         return None
     if model is None:
-        raise DatasetError(f"{order.trainer} copies clips as they were cut; name a model (--model) to convert them")
+        raise OptionError("--model", f"{order.trainer} copies clips as they were cut; name a model to convert them")
     published = next(each for each in MODELS if each.name == model.name)  # a trainer may take fewer lengths
     for frames in order.lengths or ():
         if model.only_lengths and frames not in model.only_lengths:
-            raise DatasetError(
+            raise OptionError(
+                "--frames",
                 f"{model.name} takes clips of {model.frame_step}n+{model.extra_frames} frames, not of {frames}: "
                 f"with {order.trainer}, choose from {', '.join(map(str, model.only_lengths))}"
             )
         if model.fitting(frames) <= 1 or published.fitting(frames) != frames:
             near = max(model.fitting(frames), model.frame_step + 1)
-            raise DatasetError(
+            raise OptionError(
+                "--frames",
                 f"{model.name} takes clips of {model.frame_step}n+1 frames, not of {frames}: try {near} or "
                 f"{near + model.frame_step}"
             )

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from curation.advice import Advised
 from curation.clips.delivery import Box, Delivery
 from pipelines.catalog.words.formatting import clip_count, percent
 
@@ -292,7 +293,7 @@ def size_notes(sizing: Sizing, clips: Clips, assigned: Assigned, step: int) -> l
     if sizing.exact or sizing.most:
         usual = Sizing(sizing.size, full_buckets=sizing.full_buckets).assign(clips, step)
         option = "--exact-size" if sizing.exact else f"--max-sizes {sizing.most}"
-        return [_comparison(option, clips, assigned, usual)]
+        return [Advised(_comparison("your limit", clips, assigned, usual), f" ({option})")]
     found = []
     if cropped := _cropped(clips, assigned):
         cause = f"they are too small for sides in multiples of {step} pixels"
@@ -301,11 +302,12 @@ def size_notes(sizing: Sizing, clips: Clips, assigned: Assigned, step: int) -> l
         found.append(f"{cropped}: {cause}")
     if sizing.full_buckets and _count(assigned) > _FEW_SIZES:
         fewer = replace(sizing, most=_FEW_SIZES, placed={}).assign(clips, step)
-        found.append(_comparison(f"for fuller buckets, --max-sizes {_FEW_SIZES}", clips, fewer, assigned))
+        fact = _comparison("for fuller buckets, a limit", clips, fewer, assigned)
+        found.append(Advised(fact, f" (--max-sizes {_FEW_SIZES})"))
     return found
 
 
-def _comparison(option: str, clips: Clips, fewer: Assigned, usual: Assigned) -> str:
+def _comparison(limit: str, clips: Clips, fewer: Assigned, usual: Assigned) -> str:
     before, after = _sizes(usual), _sizes(fewer)
     costs = [cropped] if (cropped := _cropped(clips, fewer)) else []
     both = before.keys() & after.keys()
@@ -314,7 +316,7 @@ def _comparison(option: str, clips: Clips, fewer: Assigned, usual: Assigned) -> 
     if lost := len(before.keys() - after.keys()):
         costs.append(f"{clip_count(lost)} left out")
     cost = "; ".join(costs) or f"at most {percent(MAX_CROP)} of any image"
-    return f"{option} takes the number of sizes from {_count(usual)} to {_count(fewer)}. The cost: {cost}"
+    return f"{limit} takes the number of sizes from {_count(usual)} to {_count(fewer)}. The cost: {cost}"
 
 
 def _cropped(clips: Clips, assigned: Assigned) -> str:

@@ -163,7 +163,7 @@ class Trainer:
     as_cut: bool = False
     """Takes clips of any rate, size and length, so that they are copied unless a model is asked for."""
     needs_audio: bool = False
-    """Skips clips without audio, so these get a silent track."""
+    """Skips clips without audio, unless it trains on video alone. A silent track would teach the model silence."""
     batch_size: int | None = None
     """Its default, if it stops on a bucket smaller than a batch; `configure` then takes this keyword."""
     mixes_audio: bool = True
@@ -182,8 +182,6 @@ class Trainer:
 
     def audio(self, model: Model | None) -> Audio:
         """What becomes of the clips' audio."""
-        if self.needs_audio:
-            return "always"
         return "keep" if self.keeps_sound or model is None or model.keeps_audio else "drop"
 
     def next_step(self, folder: Path | str | Destination) -> str:

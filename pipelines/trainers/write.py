@@ -83,6 +83,8 @@ class Record:
     split: str = ""
     batch_size: int | None = None
     """That the trainer's own files were written for."""
+    choices: dict[str, str] | None = None
+    """`ExportPlan.choices` of the last export; None if it did not record them."""
     made_from: dict[str, str] = field(default_factory=dict)
     """Of the last export, once that is finished: see `curation.dataset.made_from`."""
 
@@ -194,7 +196,7 @@ def _write(
 ) -> Written:
     pieces = PieceCaptions(plan, record.files)
     pieces.load()  # so that an export without its captioner fails before it encodes anything
-    record.split, record.made_from = plan.split, {}
+    record.split, record.choices, record.made_from = plan.split, plan.choices, {}
     record.sizing = str(plan.sizing or "")
     record.lengths, record.batch_size = list(plan.lengths), trainer.batch_size
     owner, done = Owner(dataset), Written(left_out=list(plan.left_out))

@@ -1,10 +1,10 @@
 """What the presets of the two tiers do or would do to a dataset. Nothing is written."""
 
 import shlex
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from curation.rules import presets
-from curation.rules.rules import Rules, RulesError
+from curation.rules.rules import Rules, RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision, saved_name
 from pipelines.catalog.decisions.given_rules import fitted, preset_rules
@@ -28,6 +28,7 @@ class Tier(NamedTuple):
     main_filter: str  # the one that drops most clips, if any does
     decision: str | None
     rules: Rules | None
+    is_name_taken: bool  # a decision with other rules has the preset's name
 
 
 def tiers(dataset: Dataset, scores: Snapshot) -> list[Tier]:
@@ -41,14 +42,23 @@ def tiers(dataset: Dataset, scores: Snapshot) -> list[Tier]:
 
 
 def _tier(dataset: Dataset, scores: Snapshot, preset: str) -> Tier:
-    if decision := saved_name(dataset, preset):
-        rules, record = None, read_decision(dataset, decision)
+    rules = preset_rules(preset, scores, lambda line: None, dataset)
+    decision = saved_name(dataset, preset)
+    is_name_taken = decision == preset and not _has_filters(read_decision(dataset, preset), rules, scores)
+    if decision and not is_name_taken:
+        record = read_decision(dataset, decision)
     else:
-        rules = preset_rules(preset, scores, lambda line: None, dataset)
-        record = summary(scores, resolve(scores, rules))
+        decision, record = None, summary(scores, resolve(scores, rules))
     named = recorded_filters(record, scores.known).items()
     main = next((name for score, name in named if record["rules"][score]["clips"]["dropped_alone"]), "")
-    return Tier(preset, presets.TIERS[preset], record["clips"]["kept"], recorded_yield_s(record), main, decision, rules)
+    kept = record["clips"]["kept"], recorded_yield_s(record)
+    return Tier(preset, presets.TIERS[preset], *kept, main, decision, None if decision else rules, is_name_taken)
+
+
+def _has_filters(record: dict[str, Any], rules: Rules, scores: Snapshot) -> bool:
+    """Whether a saved decision filters by these rules, and perhaps by more."""
+    saved = parse_rules(record, scores=scores.filterable)
+    return saved.crop >= rules.crop and set(saved.rules).issuperset(rules.filters().rules)
 
 
 def tier_lines(dataset: Dataset) -> list[str]:
@@ -60,7 +70,8 @@ def tier_lines(dataset: Dataset) -> list[str]:
         elif tier.decision:
             state = f"decision {tier.decision}"
         else:
-            state = "save it: " + shlex.join(["clipmill", "decide", str(dataset), "--preset", tier.preset])
+            advice = f"decision {tier.preset} has other rules; replace it" if tier.is_name_taken else "save it"
+            state = f"{advice}: " + shlex.join(["clipmill", "decide", str(dataset), "--preset", tier.preset])
         kept = f"{clip_count(tier.clips):>12}  {clock(tier.seconds):>8}"
         lines.append(f"  {tier.preset:<8}  for {tier.purpose}  {kept}  {state}")
     return ["Tiers:", *lines] if lines else []
@@ -80,13 +91,15 @@ def clean_preview(dataset: Dataset, decision: str) -> list[str]:
     has_unscored = any(bound.unscored for bound in bounds)
     reasons = ", ".join(f"{name} {count(n)}" for name, n in sorted(drops.items(), key=lambda each: -each[1]) if n)
     repairs = repair_words(found)
-    return [
+    lines = [
         "This job has no filters. The preset clean would",
         f"  drop    {count(dropped)} of {clip_count(scores.ungated)}" + f" ({reasons})" * bool(reasons),
         *[f"  repair  {repairs}"] * bool(repairs),
         *[f"Score the unscored clips first: clipmill score {shlex.quote(str(dataset))}"] * has_unscored,
-        f"Apply it: {commands_for_preset(dataset, decision, 'clean')}",
     ]
+    if found["clips"]["kept"]:  # else its export would be refused
+        lines.append(f"Apply it: {commands_for_preset(dataset, decision, 'clean')}")
+    return lines
 
 
 def commands_for_preset(dataset: Dataset, decision: str, preset: str) -> str:

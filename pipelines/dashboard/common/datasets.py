@@ -274,9 +274,12 @@ class OpenDataset:
         `began`: the saved decision that the page started from. Manual choices made elsewhere since then stay.
         """
         with self.lock, showing(show):
-            known = self.refresh().filterable
-            seen = parse_rules(began, scores=known) if began and began["name"] == name else None
-            return self.catalog.decide(rules, name, seen)
+            return self.catalog.decide(rules, name, self.seen(began, name))
+
+    def seen(self, began: dict[str, Any] | None, name: str) -> Rules | None:
+        """Return the rules that a page has seen of this decision, given the one that it started from."""
+        known = self.refresh().filterable
+        return parse_rules(began, scores=known) if began and began["name"] == name else None
 
     def prepare_finding(self) -> None:
         """Open what searches need: a while with a million clips, in which others are answered."""

@@ -8,6 +8,7 @@ from typing import Any
 
 from nicegui import ui
 
+from curation.advice import split_advice
 from curation.dataset.column_reader import SchemaError
 from curation.rules.rules import RulesError
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -59,7 +60,7 @@ class Task(ABC):
         except Cancelled:
             self.status = {"message": self.STOPPED, "failed": False}
         except (DatasetError, RulesError, SchemaError, OSError) as error:
-            self.status = {"message": str(error), "failed": True}
+            self.status = {"message": split_advice(error)[0], "failed": True}
         except Exception as error:  # else the page would show it as running for ever
             log.exception("an export has failed")
             self.status = {"message": fault(error), "failed": True}

@@ -22,7 +22,7 @@ from pipelines.catalog.verdicts.outcome import judge
 from pipelines.dashboard.common.datasets import OpenDataset
 from pipelines.dashboard.common.navigation import dataset_link
 from pipelines.dashboard.common.page import Abandoned, dressed, html, offer, part, query
-from pipelines.dashboard.common.save_dialog import SaveDialog, save_decision
+from pipelines.dashboard.common.save_dialog import SaveDialog, replaced_by, save_decision
 from pipelines.dashboard.common.view import View, view_of
 from pipelines.report import figures
 
@@ -149,7 +149,7 @@ class BalancePage:
             ui.navigate.history.replace(f"{self.link}/balance?{view.query()}")
 
     def _ask_name(self) -> None:
-        SaveDialog(self.data.dataset, self.name, self._save)
+        SaveDialog(self.name, partial(replaced_by, self.data, self.view.rules, self._began), self._save)
 
     async def _save(self, name: str) -> bool:
         made = await save_decision(self.data, self.view.rules, name, self._began)

@@ -41,7 +41,7 @@ from pipelines.dashboard.common.page import (
     part,
     query,
 )
-from pipelines.dashboard.common.save_dialog import ApplyDialog, SaveDialog, save_decision
+from pipelines.dashboard.common.save_dialog import ApplyDialog, SaveDialog, replaced_by, save_decision
 from pipelines.dashboard.common.task import Cancelled, Export, exported_words
 from pipelines.dashboard.common.view import View, read_view, view_of
 from pipelines.dashboard.decide.score_card import FilterCards, Fold, ScoreCard, Switches
@@ -434,7 +434,10 @@ class DecidePage:
         await self.refresh()
 
     def _ask_name(self) -> None:
-        SaveDialog(self.data.dataset, self.name, self._save)
+        SaveDialog(self.name, self._replaces, self._save)
+
+    def _replaces(self, name: str) -> str:
+        return replaced_by(self.data, self.view.rules, self._began, name)
 
     def ask_apply_again(self) -> None:
         """Offer to save the decision that the page shows under its own name, which applies it to the clips of now."""
@@ -472,7 +475,7 @@ class DecidePage:
     async def ask_trainer(self) -> None:
         """Go to the page that exports for a trainer. It takes a saved decision, so unsaved rules are saved first."""
         if self.view.saved is None:
-            SaveDialog(self.data.dataset, self.name or "default", self._save_and_export)
+            SaveDialog(self.name or "default", self._replaces, self._save_and_export)
         elif await self._as_saved():
             ui.navigate.to(f"{dataset_link(self.data.name)}/export?{View(self.view.rules, self.view.recorded).query()}")
 

@@ -2,18 +2,39 @@
 
 import re
 import shlex
+from contextlib import suppress
 from pathlib import Path
 
 from pydantic import BaseModel
 
 from curation.scorers.captions.kinds import CAPTIONS
-from pipelines.catalog.dataset import Dataset, DatasetError
+from curation.stored_records import NewerFormat, parse_record
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.files import check_name
+from pipelines.catalog.verdicts.split import TRAIN
 from pipelines.spec.changes import job_models
 from pipelines.trainers.formats.all import TRAINERS
-from pipelines.trainers.run import Order, place
+from pipelines.trainers.option_error import OptionError
+from pipelines.trainers.run import EXACT, Order, place
 from pipelines.trainers.sizes import Size
+from pipelines.trainers.write import RECORD, Record
 
-EXACT, AS_NEEDED = "exact", "0"
+AS_NEEDED = "0"
+FIELDS = {
+    "--for": ("trainer", "Trainer"),
+    "--model": ("model", "Model"),
+    "--size": ("size", "Size"),
+    "--exact-size": ("size", "Size"),
+    "--max-sizes": ("sizes", "Number of sizes"),
+    "--frames": ("frames", "Frames"),
+    "--caption": ("caption", "Captions"),
+    "--trigger": ("trigger", "Trigger word"),
+    "--caption-template": ("template", "Template"),
+    "--piece-captions": ("piece_captions", "Caption each piece anew"),
+    "--batch-size": ("batch_size", "Batch size"),
+    "-o": ("folder", "Folder"),
+}
+"""The name and the label of each option's field."""
 
 
 class Choices(BaseModel):
@@ -37,26 +58,26 @@ class Choices(BaseModel):
     folder: str = ""
 
     def order(self) -> Order:
-        """Raises DatasetError, naming the field."""
+        """Raises OptionError."""
         if self.trainer not in TRAINERS:
-            raise DatasetError(f"Trainer: choose one of {', '.join(TRAINERS)}")
+            raise OptionError("--for", f"choose one of {', '.join(TRAINERS)}")
         if self.caption not in ("", "none", *CAPTIONS):  # a command also takes a file; a page must not read one
-            raise DatasetError(f"Captions: choose one of {', '.join(CAPTIONS)} or none")
+            raise OptionError("--caption", f"choose one of {', '.join(CAPTIONS)} or none")
         size, is_exact = _size(self.size), self.sizes == EXACT
         if is_exact and size is None:
-            raise DatasetError("Size: give the width and height that every clip is cropped to, as in 832x480")
+            raise OptionError("--size", "give the width and height that every clip is cropped to, as in 832x480")
         return Order(
             self.trainer,
             self.decision,
             model=self.model or None,
             caption=self.caption or None,
             trigger=self.trigger.strip(),
-            lengths=tuple(_number("Frames", each) for each in self.frames.replace(",", " ").split()) or None,
+            lengths=tuple(_number("--frames", each) for each in self.frames.replace(",", " ").split()) or None,
             size=None if is_exact else size,
             exact_size=size if is_exact else None,
             max_sizes=None if is_exact else _max_sizes(self.sizes),
             even_motion=self.even_motion,
-            batch_size=_number("Batch size", self.batch_size) if self.batch_size.strip() else None,
+            batch_size=_number("--batch-size", self.batch_size) if self.batch_size.strip() else None,
             split=self.split,
             caption_template=self.template.strip() or None,
             piece_captions=self.piece_captions,
@@ -69,15 +90,32 @@ class Choices(BaseModel):
         if not typed:
             return place(dataset, order)
         if not any_folder:
-            raise DatasetError(
-                "Folder: this dashboard writes only into the dataset; run the command for another folder"
+            raise OptionError("-o", "this dashboard writes only into the dataset; run the command for another folder"
             )
         if "://" in typed or "::" in typed:
-            raise DatasetError("Folder: give a path on this machine; the command also writes to a URL")
+            raise OptionError("-o", "give a path on this machine; the command also writes to a URL")
         try:
             return Path(typed).expanduser().resolve()
         except (RuntimeError, ValueError) as error:
-            raise DatasetError(f"Folder: {error}") from None
+            raise OptionError("-o", str(error)) from None
+
+
+def last_written(dataset: Dataset, decision: str) -> dict[str, str]:
+    """Return the form of the decision's latest export in the dataset. Without one, it has another's trigger word."""
+    if own := _latest(dataset, check_name(decision)):
+        split = "" if own.split == TRAIN else own.split
+        return {"trainer": own.trainer, "model": own.model or "", "split": split, **(own.choices or {})}
+    other = _latest(dataset, "*")
+    return {"trigger": other.choices.get("trigger", "")} if other and other.choices else {}
+
+
+def _latest(dataset: Dataset, decisions: str) -> Record | None:
+    if not dataset.storage.is_local:
+        return None
+    with suppress(OSError, ValueError, NewerFormat):  # there is none, or its plan will say what is wrong with it
+        path = max(dataset.storage.local("exports").glob(f"{decisions}/*/{RECORD}"), key=lambda each: each.stat().st_mtime)
+        return parse_record(Record, path.read_bytes(), RECORD, key="version")
+    return None
 
 
 def command(dataset: Dataset, order: Order, folder: Path | str, has_template: bool) -> str:
@@ -107,16 +145,16 @@ def command(dataset: Dataset, order: Order, folder: Path | str, has_template: bo
     return shlex.join([*words, "-o", str(folder)])
 
 
-def _number(field: str, text: str) -> int:
+def _number(option: str, text: str) -> int:
     if not re.fullmatch(r"[1-9][0-9]{0,5}", text.strip()):
-        raise DatasetError(f"{field}: {text!r} is not a whole number from 1 up")
+        raise OptionError(option, f"{text!r} is not a whole number from 1 up")
     return int(text)
 
 
 def _max_sizes(text: str) -> int | None:
     if text == AS_NEEDED:
         return 0
-    return _number("Number of sizes", text) if text else None
+    return _number("--max-sizes", text) if text else None
 
 
 def _size(text: str) -> Size | None:
@@ -124,5 +162,5 @@ def _size(text: str) -> Size | None:
         return None
     found = re.fullmatch(r"\s*([1-9][0-9]{0,4})\s*[xX×]\s*([1-9][0-9]{0,4})\s*", text)
     if found is None:
-        raise DatasetError(f"Size: give width and height, as in 832x480, not {text!r}")
+        raise OptionError("--size", f"give width and height, as in 832x480, not {text!r}")
     return int(found[1]), int(found[2])

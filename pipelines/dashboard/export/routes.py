@@ -28,11 +28,12 @@ from pipelines.dashboard.common.registry import FAULTS, Registry, opened_dataset
 from pipelines.dashboard.common.static_files import static_link
 from pipelines.dashboard.common.task import Task
 from pipelines.dashboard.export import _preview
-from pipelines.dashboard.export._choices import Choices, command
+from pipelines.dashboard.export._choices import FIELDS, Choices, command, last_written
 from pipelines.dashboard.export._preview import Preview, TooLarge
 from pipelines.report import figures
 from pipelines.trainers.drop import Dropped, drop_piece, restore_piece
 from pipelines.trainers.formats.all import TRAINERS
+from pipelines.trainers.option_error import OptionError
 from pipelines.trainers.plan import NO_CAPTION, ExportPlan, NoCaptions
 from pipelines.trainers.portable import PortableExport
 from pipelines.trainers.run import export_for
@@ -115,6 +116,11 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             data.refresh()
             return {"html": outdated_notice(data, read_decision(data.dataset, decision), dataset_link(name, base))}
 
+    @router.get("/written")
+    def written(name: str, decision: str) -> dict[str, str]:
+        with opened(name) as data:
+            return last_written(data.dataset, decision)
+
     @router.get("/plan")
     def plan(request: Request, name: str, choices: Form) -> dict[str, Any]:
         """The `summary` and the first `tiles`; without a `key`, the summary says why there is no plan."""
@@ -128,8 +134,13 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
                 order = choices.order()
                 typed = command(data.dataset, order, choices.folder.strip() or "FOLDER", has_template=True)
                 return {"summary": part("problem", name, choices.decision, text=str(error)), "command": typed}
+            except OptionError as error:
+                field, label = FIELDS[error.option]
+                text = f"{label}: {error.cause}"
+                return {"summary": part("problem", name, choices.decision, text=text), "field": field}
             except FAULTS as error:
-                return {"summary": part("problem", name, choices.decision, text=str(error))}
+                fact, remedy = split_advice(error)
+                return {"summary": part("problem", name, choices.decision, text=fact, remedy=remedy)}
         key = found.key
         with state_lock:
             previews.pop((name, key), None)
@@ -147,6 +158,8 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             "folder": str(found.folder),
             "isWritten": not there.stale,
             "stale": there.stale if there.is_begun else "",
+            "writtenWith": there.choices if there.stale and there.choices != found.plan.choices else None,
+            "effect": _effect(found, there),
             "afterUnpacking": there.next_step,
             "command": command(found.dataset, found.order, found.folder, found.plan.template is not None),
         }
@@ -220,6 +233,17 @@ def export_routes(registry: Registry, base: str, home: str, runs_jobs: bool = Fa
             writings[name].stop()
 
     return router
+
+
+def _effect(preview: Preview, there: PortableExport) -> str:
+    """What the button Write will do."""
+    model, trigger = preview.plan.model, preview.order.trigger
+    words = f"For {preview.order.trainer}, {model.name if model else 'as copies'}, "
+    words += f"with the trigger word “{trigger}”." if trigger else "without a trigger word."
+    former = (there.choices or {}).get("trigger", "")
+    if former and former != trigger:
+        return f"{words} The written captions lose “{former}”."
+    return f"{words} It updates the written export." if there.is_begun and there.stale else words
 
 
 def _trainers() -> dict[str, dict[str, Any]]:

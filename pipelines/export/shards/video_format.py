@@ -30,17 +30,29 @@ def chosen_format(
     header_crop: bool | None,
     quality: str | None = None,
 ) -> OutputFormat:
-    """The format that is asked for, else the one recorded in `folder`; it is recorded there. Raises DatasetError."""
+    """The format recorded in `folder`, with the changes that are asked for; it is recorded there.
+
+    Raises:
+        DatasetError: there can be no such format.
+    """
     path = f"{folder}/{FORMAT}"
-    if (codec, size, fps, even_motion) != (None, None, None, False):
-        chosen = OutputFormat(codec or "h264", size and (size[0], size[1]), fps, even_motion)
-        recorded = FOR_SHARDS
-        with suppress(DatasetError):  # this is how a damaged record is replaced
-            recorded = _recorded(storage, path)
-    elif header_crop is None and quality is None:
-        return _recorded(storage, path)
-    else:
-        chosen = recorded = _recorded(storage, path)
+    try:
+        recorded = _recorded(storage, path)
+    except DatasetError:
+        if codec is None:
+            raise
+        recorded = FOR_SHARDS  # this is how a damaged record is replaced
+    if (codec, size, fps, even_motion, header_crop, quality) == (None, None, None, False, None, None):
+        return recorded
+    chosen = _with_codec(recorded, codec)
+    if size is not None or fps is not None:
+        chosen = replace(chosen, codec="stored" if codec == "stored" else "h264", header_crop=False)
+    if size is not None:
+        chosen = replace(chosen, size=(size[0], size[1]))
+    if fps is not None:
+        chosen = replace(chosen, fps=fps)
+    if even_motion:
+        chosen = replace(chosen, even_motion=True)
     header_crop = chosen.header_crop if header_crop is None else header_crop
     # Shards that were cropped on two sides stay so, or asking for header crops again would replace them.
     all_sides = header_crop and (recorded.all_sides or not recorded.header_crop)
@@ -51,6 +63,15 @@ def chosen_format(
     else:
         storage.write(path, (as_json(chosen) + "\n").encode())
     return chosen
+
+
+def _with_codec(recorded: OutputFormat, codec: str | None) -> OutputFormat:
+    """`auto` begins anew, and copied clips can have no other size or rate."""
+    if codec == "auto":
+        return FOR_SHARDS
+    if codec == "stored":
+        return replace(FOR_SHARDS, codec=codec, header_crop=recorded.header_crop)
+    return replace(recorded, codec=codec or recorded.codec)
 
 
 def recorded_format(storage: Storage, name: str) -> OutputFormat:

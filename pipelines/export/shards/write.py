@@ -126,8 +126,8 @@ def export(
 
     `layout`: `sorted` by clip_id, or `append`, which leaves clips in their shards; `auto` keeps the existing one,
     and appends once a version is held.
-    `codec` (`h264` or `stored`), `size` (width, height), `fps`, `even_motion`: one format for all clips. Without any of
-    these, that of the existing export stays. If some readers cannot decode the clips, the result has `warnings`.
+    `codec` (`h264` or `stored`), `size` (width, height), `fps`, `even_motion`: one format for all clips. What is not
+    given stays, unless the codec is `auto`. If some readers cannot decode the clips, the result has `warnings`.
     `header_crop`: crop H.264 and HEVC clips in their headers, without re-encoding; None keeps the existing choice.
     `quality`: `source`, `high` or `compact`, of the clips that are encoded; None keeps the existing choice.
     `columns`: further ones for the samples' JSON, by name or pattern; None keeps the existing choice.

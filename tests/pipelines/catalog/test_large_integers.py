@@ -110,7 +110,7 @@ def test_ids_are_not_rounded_to_floats_without_a_word(tmp_path):
 
     part = pa.table({"post_id": IDS})
     with pytest.raises(Refused, match="would round them"):
-        Combiner(pa.schema({"post_id": pa.float64()}), [], False, ()).widened(part)
+        Combiner(pa.schema({"post_id": pa.float64()}), [], ()).widened(part)
 
     said = []
     columns = Columns(None, (), said.append)

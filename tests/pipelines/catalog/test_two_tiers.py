@@ -145,6 +145,16 @@ def test_the_summary_has_both_tiers(clips):
     assert clean.endswith("decision clean")
     assert "12 clips" in finetune
     assert finetune.endswith(f"clipmill decide {clips.path} --preset finetune")
+    clips.decide("finetune", "finetune")
+    assert tier_lines(Dataset(clips.path))[2].endswith("decision finetune")
+
+
+def test_a_decision_with_other_rules_is_no_tier_whatever_its_name(clips):
+    clips.decide({"extends": "clean", "black": {"max": 1}}, "clean")
+    assert len(clips.decision("clean")) == 18
+    _, clean, _ = tier_lines(Dataset(clips.path))
+    assert "16 clips" in clean
+    assert "decision clean has other rules" in clean
 
 
 def test_on_the_page_a_typed_percentage_and_a_dragged_threshold_agree(clips):

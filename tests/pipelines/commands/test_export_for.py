@@ -53,7 +53,7 @@ def calls(command: str, program: str, folder: Path) -> list[list[str]]:
     return [line.split("\t")[:-1] for line in printed.splitlines()]
 
 
-def test_ltx_gets_audio_in_every_clip_one_size_per_call_and_further_flags(root: Path, tmp_path: Path) -> None:
+def test_ltx_gets_no_invented_silence_one_size_per_call_and_further_flags(root: Path, tmp_path: Path) -> None:
     said = export(root, "ltx", tmp_path / AWKWARD)
     assert "5 of 5 files have no audio" in said
     command = said.partition("ltx-trainer: ")[2].partition("[FLAGS]")[0]
@@ -66,8 +66,7 @@ def test_ltx_gets_audio_in_every_clip_one_size_per_call_and_further_flags(root: 
     assert len(set(videos)) == 5
     for name in videos:
         with av.open(str(tmp_path / AWKWARD / name)) as clip:
-            seconds = sum(frame.samples / frame.sample_rate for frame in clip.decode(audio=0))
-        assert seconds == pytest.approx(65 / 24, abs=0.03)
+            assert not clip.streams.audio
 
 
 def test_the_next_step_can_be_pasted(root: Path, tmp_path: Path) -> None:

@@ -31,7 +31,7 @@ TAKES_URLS = {
     "ablate": "dataset",
     "browse": "dataset",
     "concept": "dataset",
-    "curate": "what more output",
+    "curate": "what more output replace",
     "dashboard": "datasets",
     "decide": "dataset",
     "diff": "names",
@@ -114,6 +114,7 @@ def test_commands_work_on_an_object_store(bucket: str, tmp_path: Path) -> None:
     assert f"{bucket}/none.yaml: No such file" in clipmill(f"spec render {bucket}/none.yaml", 2)
     with in_process():
         clipmill(f"curate {spec} -o {out} --set scores.motion=off")
+        clipmill(f"curate -o {out} --add --replace {bucket}/videos")
         clipmill(f"score {out} --set scores.motion=coarse")
     dataset = Dataset(out)
     assert dataset.clips()["motion_coarse"].drop_null().length() == 3

@@ -90,6 +90,7 @@ def server(root: Path, others: Path) -> Iterator[str]:
     decide(str(copied_dataset(others / "copied")), {"height": {"min": 1}}, "default")
     masked_dataset(others / "masked")
     decide(str(make_dataset(others / "edited", clips=8)), {"height": {"min": 1}}, "default")
+    make_dataset(others / "replaced", clips=8)
     names = ("copied", "empty", "single", "bare", "fresh", "older", "failing", "nan", "torn", "grown", "rescored")
     roots = [
         root,
@@ -98,6 +99,7 @@ def server(root: Path, others: Path) -> Iterator[str]:
         others / "masked",
         others / "mixed",
         others / "edited",
+        others / "replaced",
         others / "behind",
         curate(logo_videos(others / "logos"), others / "marked"),
         topic_dataset(others / "topics"),

@@ -115,7 +115,7 @@ def test_every_piece_plays_with_the_pixels_length_and_caption_of_its_file(page: 
     page.get_by_role("link", name="Export for a trainer").click()  # saves it, and finds the form as it was left
     expect(page.locator(".text").first).to_have_text("ohwx, clip <b>9</b>")
     expect(page.locator("#total")).to_contain_text("4 files from 2 clips")
-    expect(page.locator(".notes")).to_contain_text("1 clip has been trimmed, split or cropped since scoring")
+    expect(page.locator(".notes")).to_contain_text("Check that the captions still fit")
     expect(page.locator(".format").nth(1)).to_contain_text("At 5.")  # beside a long name, it would be cut off
     folder, shown = dataset / "exports/default/musubi-tuner-wan", {}
     for piece in page.locator(".piece").all():
@@ -173,12 +173,40 @@ def test_fixes_and_drops_change_the_export_and_the_command_writes_the_same(page:
     assert contents(tmp_path / "again") == written
 
 
-def test_a_new_tab_has_the_trigger_word_unless_its_link_holds_an_export(page: Page) -> None:
+def test_another_browser_shows_and_downloads_what_was_written(page: Page, one_browser: Browser, dataset: Path) -> None:
     page.get_by_role("textbox", name="Trigger word").fill("ohwx")
-    tab, address = page.context.new_page(), page.url.partition("?")[0]
-    for query, word in (("", "ohwx"), ("?frames=33", "")):
-        tab.goto(address + query)
-        expect(tab.get_by_role("textbox", name="Trigger word")).to_have_value(word)
+    choose_small_pieces(page)
+    expect(page.locator("#effect")).to_have_text("For musubi-tuner, wan, with the trigger word “ohwx”.")
+    write(page)
+    address = page.url.partition("?")[0]
+    with one_browser.new_context() as context:
+        context.set_default_timeout(WAIT_MS)
+        other = context.new_page()
+        other.goto(address)
+        trigger = other.get_by_role("textbox", name="Trigger word")
+        expect(trigger).to_have_value("ohwx")
+        expect(other.get_by_role("textbox", name="Size")).to_have_value("128x64")
+        assert downloaded(other) == shown_captions(page)
+
+        other.goto(f"{address}?frames=33")  # a link holds all choices
+        expect(other.locator("#effect")).to_contain_text("without a trigger word. The written captions lose “ohwx”.")
+        other.get_by_role("button", name="Show the written export").click()
+        expect(trigger).to_have_value("ohwx")
+        expect(other.get_by_role("link", name="Download")).to_be_visible()
+
+        clipmill.open(dataset).decide({}, "second")
+        other.goto(f"{address}?decision=second")
+        expect(trigger).to_have_value("ohwx")
+
+
+def test_a_refusal_marks_its_field_and_names_no_option(page: Page) -> None:
+    for name, value, label in (("template", "{nothing}", "Template"), ("frames", "34", "Frames"), ("frames", "997", "Frames")):
+        page.locator(f"[name={name}]").fill(value)
+        expect(page.locator("#summary p")).to_have_text(re.compile(f"^{label}: .*{value}"))
+        expect(page.locator("#summary")).not_to_contain_text("--")
+        expect(page.locator("[aria-invalid]")).to_have_attribute("name", name)
+        page.locator(f"[name={name}]").fill("")
+    expect(page.locator("[aria-invalid]")).to_have_count(0)
 
 
 def test_a_running_job_is_pointed_out_and_the_plan_is_renewed_at_its_end(page: Page, dataset: Path) -> None:
@@ -372,6 +400,7 @@ def test_bad_choices_are_named(http: TestClient, dataset: Path, monkeypatch: pyt
         answer = http.get("plan", params=choices).json()
         assert said in answer["summary"]
         assert "key" not in answer
+        assert " --" not in answer["summary"]
     monkeypatch.setattr(_preview, "_MOST_CLIPS", 3)
     answer = http.get("plan").json()
     assert "previews up to 3" in answer["summary"]

@@ -24,10 +24,10 @@ def test_only_advice_that_a_page_can_follow_is_replaced() -> None:
     (stale,) = stale_words(1, Counter(text_area=1), "/my data/out", "default")
     assert stale.endswith("update them with `clipmill score '/my data/out' --decision default`")
     words, remedy = split_advice(pickle.loads(pickle.dumps(DatasetError(stale))))
-    assert (words.endswith("(text_area)"), remedy) == (True, "rescore")
+    assert ("text_area" in stale, "text_area" in words, remedy) == (True, False, "rescore")
     assert split_advice(*unrepaired_warning(2, "out", "default"))[1] == "recaption"
     (other,) = stale_words(1, Counter(own=1), "out", "default")
-    assert split_advice(other) == (other, None)
+    assert split_advice(other) == (words, None)
 
 
 def test_the_service_is_asked_for_what_the_command_would_do(tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
 """Decide and Statistics say what holds and what a button will do, in a real browser."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -44,3 +45,20 @@ def test_manual_choices_are_not_called_a_rule_and_an_open_page_follows_a_takedow
         clipmill.remove(others / "edited", gone)
     settled(page)
     assert Path(gone).name not in page.content()
+
+
+def test_saving_over_a_decision_says_what_will_be_kept_and_makes_no_tier(page: Page, server: str, others: Path) -> None:
+    clips = clipmill.open(others / "replaced")
+    clips.decide({"height": {"min": 1}, "width": {"min": 2}}, "clean")
+    clips.decision("clean")[:1].drop()
+    page.goto(f'{server}/d/replaced?rules={{"height":{{"min":1}},"width":{{"min":3}}}}')
+    settled(page)
+    page.get_by_role("button", name="Save as").click()
+    page.get_by_label("Name", exact=True).fill("clean")
+    page.get_by_role("button", name="Save", exact=True).click()
+    said = page.get_by_role("alert").filter(has_text="This replaces")
+    expect(said).to_have_text(re.compile(r"choices stay\.\sIt will keep 7 clips\.\swidth: at least 2 → at least 3$"))
+    page.get_by_role("button", name="Replace").click()
+    expect(page.get_by_text("saved clean: 7 clips kept")).to_be_visible()
+    page.goto(f"{server}/d/replaced/statistics")
+    expect(page.locator('[data-test="tiers"]')).to_contain_text("not saved (the decision clean has other rules)")

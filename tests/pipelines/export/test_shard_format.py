@@ -6,6 +6,7 @@ import shutil
 import tarfile
 from pathlib import Path
 from typing import Any
+from typing import Any
 
 import av
 import cv2
@@ -13,6 +14,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 import clipmill
+from curation.storage.storage import Storage
+from pipelines.export.shards.video_format import chosen_format
 from curation.storage.storage import Storage
 from curation.video.color import Color
 from pipelines.commands.main import main
@@ -118,8 +121,24 @@ def test_a_format_holds_for_all_clips_and_stays(
         "plain": ("h264", *(size or (128, 96)), frames or 75),
         "hlg": ("h264", *(size or (96, 160)), frames or 63),
     }
-    assert exported(job[0], *options.split()) == expected
+    assert exported(job[0], "--codec", "auto", *options.split()) == expected
     assert exported(job[0]) == expected
+
+
+@pytest.mark.quick
+def test_an_option_changes_only_its_own_part_of_the_format(tmp_path: Path) -> None:
+    def chosen(**options: Any) -> tuple[Any, ...]:
+        unset = dict.fromkeys(("codec", "size", "fps", "header_crop")) | {"even_motion": False}
+        video = chosen_format(Storage(tmp_path), "shards", **unset | options)
+        return video.codec, video.size, video.fps, video.even_motion, video.header_crop
+
+    chosen(header_crop=True)
+    assert chosen(codec="h264") == ("h264", None, None, False, True)
+    chosen(size=(64, 48), fps=16)
+    assert chosen(even_motion=True) == ("h264", (64, 48), 16, True, False)
+    assert chosen(fps=24) == chosen(codec="h264") == ("h264", (64, 48), 24, True, False)
+    assert chosen(codec="auto", fps=8) == ("h264", None, 8, False, False)
+    assert chosen(codec="stored") == ("stored", None, None, False, False)
 
 
 @pytest.mark.parametrize(
@@ -127,7 +146,7 @@ def test_a_format_holds_for_all_clips_and_stays(
     [
         ("--size 65x48", "must be even"),
         ("--fps 0", "from 1 to 240"),
-        ("--even-motion", "add --fps"),
+        ("--codec auto --even-motion", "add --fps"),
         ("--codec stored --fps 8", "leave out --codec stored"),
         ("--header-crop --fps 8", "leave out --header-crop"),
         ("--for ltx --dry-run --header-crop", "not together with --for"),

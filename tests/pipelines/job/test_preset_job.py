@@ -75,8 +75,13 @@ def test_the_summarys_advice_changes_the_jobs_own_decision_and_its_shards(tmp_pa
     assert delivered() == (1, 1)
     said = curate()
     assert delivered() == (1, 1)
-    assert "\ndecision default: 0 of 1 clip\n" in follow("Apply it", said)
-    assert delivered() == (0, 0)
+    assert "Apply it" not in said, "no shards can be written of nothing"
+    make_film(video.with_name("bunny.mp4"), [Shot("bunny", 60)], size=(432, 240))
+    with in_process():
+        said = run("curate", video.with_name("bunny.mp4"), "-o", out, "--add")
+    assert delivered() == (2, 1)
+    assert "\ndecision default: 1 of 2 clips\n" in follow("Apply it", said)
+    assert json.loads((out / "shards/default/index.json").read_text())["clips"] == 1
 
 
 def test_without_ocr_clips_are_still_cropped_and_later_ocr_is_never_undone(tmp_path, monkeypatch):

@@ -192,7 +192,7 @@ def test_nothing_of_the_video_is_left_but_what_the_command_names(root):
             assert now.get(name) == data, name
     rows = clipmill.open(root / "phone").to_arrow().to_pylist()
     for row in (*rows, *other_rows):  # clips that shared a tar with it have moved
-        del row["media_file"], row["media_offset"], row["thumbnail_offset"]
+        del row["media_file"], row["media_offset"], row["thumbnail_offset"], row["evidence_offset"]
     assert rows == other_rows
     assert now["phone/uploads/metadata.csv"] == b"file_name,caption,town\ngreen.mp4,a lawn,x\ngray.mp4,a road,y\n"
     assert "Already removed" in remove(root / "phone")

@@ -134,7 +134,7 @@ def test_simpletuner_gets_no_length_that_it_would_trim(root: Path, tmp_path: Pat
     assert {frames % 8 for frames in preview(dataset, order("simpletuner", model=model)).lengths} == {1}
     asked = preview(dataset, order("simpletuner", model=model, lengths=(45, 61)))
     assert asked.lengths == (41, 57)
-    assert "--frames 45,61: shortened to 8n+1" in asked.notes[-1]
+    assert "45,61 frames: shortened to 8n+1" in asked.notes[-1]
     record = {"trainer": "simpletuner", "model": model, "files": {"64x64x45/other-0001": {"dataset": "other"}}}
     (tmp_path / ".clipmill.json").write_text(json.dumps(record))
     assert {frames % 8 for frames in preview(dataset, order("simpletuner", model=model), tmp_path).lengths} == {1}
@@ -324,7 +324,7 @@ def test_captions_come_from_a_list_of_ones_own(root: Path, tmp_path: Path) -> No
         ({"caption": "none"}, "trigger word is all that a clip is trained on"),
         ({"caption": "nicest"}, "there are source, merged, short, long, spatial, temporal, none, and a list"),
         ({"lengths": (82,)}, "takes clips of 4n\\+1 frames, not of 82: try 81 or 85"),
-        ({"lengths": (4_000_000_001,)}, "the longest has 80: --frames 77 takes it"),
+        ({"lengths": (4_000_000_001,)}, "the longest has 80: a length of 77 takes it"),
         ({"model": "ltx-2"}, "musubi-tuner does not train ltx-2; it trains: wan, hunyuan-video"),
         ({"trainer": "folder", "lengths": (33,)}, "name a model"),
     ],

@@ -5,9 +5,11 @@ import { setSource, unwatch, watch } from "./videos.js";
 
 const EXPIRED = 410;
 const TYPING_MS = 400, POLL_MS = 700, OTHER_JOB_POLL_MS = 2000, TOAST_MS = 12000;
+const PLACE = ["trainer", "model", "split", "folder"];  // with the decision, these fields name the folder
 const form = $("choices"), fields = form.elements;
 let shown = {};
 let asked = 0, typingTimer, toastTimer, isWriting = false;
+let isChosen = false;  // the form has choices of this tab's own, which are not written yet
 let edits = Promise.resolve();  // drops and their undos, one after the other
 
 async function send(path, query = choices(), body) {
@@ -22,10 +24,8 @@ async function send(path, query = choices(), body) {
 const request = async (...parts) => (await send(...parts)).json();
 const choices = () => new URLSearchParams([...new FormData(form)].filter(([, value]) => value));
 
-// Other pages link here with the decision alone. The tab keeps the form, or a trip to the editor would lose it.
+// Other pages link here with the decision alone. The tab keeps its last link, or a trip to the editor would lose it.
 const storageKey = () => `export ${SETTINGS.link} ${fields.decision.value}`;
-// The trigger word is the dataset's, so the browser keeps it for other tabs, days and decisions too.
-const TRIGGER_KEY = `export trigger ${SETTINGS.link}`;
 
 function toast(message, { bad = false, undo } = {}) {
   const [words, button] = $("toast").children;
@@ -56,6 +56,22 @@ function fitForm() {
   fields.batch_size.disabled = fields.batch_size.closest("label").hidden = !batchSize;
 }
 
+// Give the form these choices, and no others.
+function fillForm(link) {
+  const decision = fields.decision.value;
+  form.reset();
+  setField("decision", decision);
+  if (link.has("trainer")) setField("trainer", link.get("trainer"));
+  fitForm();
+  for (const [name, value] of link) if (fields.namedItem(name)) setField(name, value);
+}
+
+function showWritten() {
+  const place = [...shown.query].filter(([name]) => PLACE.includes(name));
+  fillForm(new URLSearchParams([...place, ...Object.entries(shown.writtenWith)]));
+  refresh();
+}
+
 function markOutdated() {
   document.body.classList.add("busy");
   $("write").disabled = $("download").hidden = true;
@@ -66,7 +82,7 @@ function markOutdated() {
 async function refresh() {
   const turn = markOutdated(), query = choices();
   history.replaceState(null, "", `?${query}`);
-  sessionStorage.setItem(storageKey(), query);
+  if (isChosen) sessionStorage.setItem(storageKey(), query);
   try {
     const plan = await request("export/plan", query);
     const tiles = plan.key ? await request("export/tiles", { key: plan.key, least: $("pieces").children.length }) : { html: "" };
@@ -93,6 +109,9 @@ function showPlan(tiles) {
   $("command").lastElementChild.textContent = shown.command ?? "";
   $("write").textContent = shown.key ? `Write ${shown.files.toLocaleString("en")} file${shown.files === 1 ? "" : "s"}` : "Write";
   $("write").disabled = !shown.key;
+  $("effect").textContent = shown.effect ?? "";
+  for (const field of fields) field.ariaInvalid = field.name === shown.field ? "true" : null;
+  fields[shown.field]?.closest("details")?.setAttribute("open", "");
   showDownload();
   document.body.classList.remove("busy");
 }
@@ -100,7 +119,9 @@ function showPlan(tiles) {
 function showDownload() {
   $("download").hidden = !shown.isWritten;
   $("stale").hidden = !shown.stale || isWriting;
-  $("stale").textContent = `The written export is not what this page shows: ${shown.stale}. Write it again.`;
+  const [words, button] = $("stale").children;
+  words.textContent = `The written export is not what this page shows: ${shown.stale}.${shown.writtenWith ? "" : " Write it again."}`;
+  button.hidden = !shown.writtenWith;
   if (shown.stale) $("outcome").lastElementChild.hidden = true;
   $("download").querySelector("a").href = `${SETTINGS.link}/export/archive?${shown.query}`;
   $("download").querySelector("code").textContent = shown.afterUnpacking ?? "";
@@ -142,6 +163,7 @@ function drop(piece) {
   // Lengths are chosen to fit the clips. Unless they are fixed now, the drop could cut all other clips anew.
   if (!fields.frames.value) fields.frames.value = shown.lengths;
   if (shown.lengths) query.set("frames", shown.lengths);
+  isChosen = true;
   piece.classList.add("dropping");
   edit(async () => {
     const dropped = await request("export/drop", query, { file: piece.dataset.file });
@@ -188,6 +210,8 @@ async function write() {
   try {
     const status = await request("export/write", shown.query, { key: shown.key });
     isWriting = true;
+    isChosen = false;
+    sessionStorage.removeItem(storageKey());
     await followWriting(status);
   } catch (error) {
     complain(error);
@@ -232,19 +256,25 @@ async function download(piece) {
   }
 }
 
-function start() {
-  let link = new URLSearchParams(location.search);
+// The link's choices, else those that this tab has not written yet, else those of the last written export.
+async function firstChoices() {
+  const link = new URLSearchParams(location.search);
   if (link.has("decision")) setField("decision", link.get("decision"));
   const hasChoices = [...link.keys()].some((name) => name !== "decision" && fields.namedItem(name));
-  if (!hasChoices) link = new URLSearchParams(sessionStorage.getItem(storageKey()) ?? "");
-  if (link.has("trainer")) setField("trainer", link.get("trainer"));
-  fitForm();
-  for (const [name, value] of link) if (fields.namedItem(name)) setField(name, value);
-  if (!hasChoices) fields.trigger.value = localStorage.getItem(TRIGGER_KEY) ?? fields.trigger.value;
+  const chosen = hasChoices ? link : sessionStorage.getItem(storageKey());
+  isChosen = chosen !== null;
+  if (isChosen) return new URLSearchParams(chosen);
+  const written = await request("export/written", { decision: fields.decision.value }).catch(() => ({}));  // the plan says why
+  return new URLSearchParams(Object.entries(written).filter(([, value]) => value));
+}
+
+async function start() {
+  fillForm(await firstChoices());
+  $("fields").disabled = false;
   form.onsubmit = (event) => event.preventDefault();
   form.oninput = ({ target }) => {
     if (target === fields.trainer || target === fields.model) fields.frames.value = "";  // each takes other lengths
-    if (target === fields.trigger) localStorage.setItem(TRIGGER_KEY, target.value);
+    isChosen = true;
     fitForm();
     markOutdated();
     $("outcome").hidden = true;
@@ -256,6 +286,7 @@ function start() {
     if ("caption" in target.dataset) caption().catch(complain);
     if (!field) return;
     setField(field, value);
+    isChosen = true;
     $("outcome").hidden = true;
     fields[focus]?.focus();
     refresh();
@@ -263,6 +294,7 @@ function start() {
   setSource({ keyOf: (piece) => `${shown.target} ${piece.dataset.file}`, download }); // a file's name says what it holds
   $("more").onclick = () => showMore().catch((error) => (error.status === EXPIRED ? refresh() : complain(error)));
   $("write").onclick = write;
+  $("stale").lastElementChild.onclick = showWritten;
   $("download").querySelector("a").onclick = downloadArchive;
   $("writing").lastElementChild.onclick = () => request("export/stop", {}, {}).catch(complain);
   $("captioning").lastElementChild.onclick = () => scoring({ action: "stop" }).catch(complain);
