@@ -81,11 +81,15 @@ def trim(
         if is_automatic and leaves_clean_range(snapshot.dataset, clip_id, wanted, snapshot.edits):
             values |= {(name, clip_id): value for name, value in _crop_fields(_as_fractions(delivery)).items()}
             action += ", with the automatic crop as a manual one"
-        return Corrected(_commit(catalog, action, values, parents={clip_id: clip_id}), (clip_id,))
+        return _scored(catalog, _commit(catalog, action, values, parents={clip_id: clip_id}), clip_id)
 
 
-def split(catalog: Catalog, clip_id: str, at: float) -> Corrected:
-    """Make two clips of one. Both have its choices, unless the split parts two stored clips that were joined."""
+def split(catalog: Catalog, clip_id: str, at: float, *, score: bool = True) -> Corrected:
+    """Make two clips of one. Both have its choices, unless the split parts two stored clips that were joined.
+
+    Args:
+        score: False leaves both with its scores, and so with its verdicts.
+    """
     with _locked(catalog) as snapshot:
         row, edits = _row(snapshot, clip_id), snapshot.edits
         footage, times = _footage(snapshot, row)
@@ -106,7 +110,8 @@ def split(catalog: Catalog, clip_id: str, at: float) -> Corrected:
         new_id = stored_id if is_former_clip else next(unused)
         values = {(FOOTAGE, clip_id): journal_value(clip_id, first), (FOOTAGE, new_id): journal_value(new_id, second)}
         parents = {} if second.start == 0 else dict.fromkeys((clip_id, new_id), clip_id)
-        return Corrected(_commit(catalog, f"split at {times[middle]:.3f} s", values, parents), (clip_id, new_id))
+        change = _commit(catalog, f"split at {times[middle]:.3f} s", values, parents)
+        return _scored(catalog, change, clip_id, new_id) if score else Corrected(change, (clip_id, new_id))
 
 
 def join(catalog: Catalog, clip_id: str, other_id: str) -> Corrected:
@@ -125,7 +130,7 @@ def join(catalog: Catalog, clip_id: str, other_id: str) -> Corrected:
             (FOOTAGE, kept): journal_value(kept, footage_between(clips, times, first.start, end)),
             (FOOTAGE, gone): JOINED,
         }
-        return Corrected(_commit(catalog, "join", values), (kept,))
+        return _scored(catalog, _commit(catalog, "join", values), kept)
 
 
 def crop(catalog: Catalog, clip_id: str, rectangle: Rectangle, crop_limit: float | None = None) -> Corrected:
@@ -145,7 +150,7 @@ def crop(catalog: Catalog, clip_id: str, rectangle: Rectangle, crop_limit: float
             values[FOOTAGE, clip_id] = journal_value(clip_id, _shown(*_footage(snapshot, row), delivery))
             words += ", with the automatic trim as a manual one"
             parents[clip_id] = clip_id
-        return Corrected(_commit(catalog, f"crop {words}", values, parents), (clip_id,))
+        return _scored(catalog, _commit(catalog, f"crop {words}", values, parents), clip_id)
 
 
 def crop_videos(
@@ -162,7 +167,7 @@ def crop_videos(
                 trims[FOOTAGE, row["clip_id"]] = journal_value(row["clip_id"], shown)
         action = f"crop {_rectangle_words(rectangle)}"
         change = clip_changes.choose_for_videos(catalog.dataset, action, ids, _crop_fields(sides), trims)
-        return Corrected(change, tuple(clip_ids))
+        return Corrected(_scored(catalog, change, *ids).change, tuple(clip_ids))
 
 
 def undo(catalog: Catalog, number: int) -> Change | None:
@@ -224,6 +229,14 @@ def _commit(
     change = clip_changes.correct(catalog.dataset, action, values, parents or {}, undoes, for_videos)
     catalog.edits.refresh()
     return change
+
+
+def _scored(catalog: Catalog, change: Change | None, *clip_ids: str) -> Corrected:
+    from pipelines.choices.rescoring import score_corrected  # a job's modules, which other edits need not wait for
+
+    if change:
+        score_corrected(catalog, clip_ids)
+    return Corrected(change, clip_ids)
 
 
 def _crop_fields(sides: Sequence[float] | None) -> dict[str, str | None]:

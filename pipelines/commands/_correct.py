@@ -98,7 +98,7 @@ def _report(clips: Clips, done: corrections.Corrected) -> None:
     if is_stale:
         decision = " --decision default" if "default" in clips.decisions else ""
         command = f"clipmill score {shlex.quote(str(clips.dataset))}" + decision
-        click.echo(f"Scores and captions are from before the correction; update them: {command}")
+        click.echo(f"Some scores or captions are from before the correction; update them: {command}")
 
 
 def _verdict(clips: Clips, decision: str, clip_id: str) -> str:

@@ -23,6 +23,7 @@ from pipelines.catalog.dataset import SCORED, Dataset
 from pipelines.catalog.rows.corrected_scores import add_scores, of_corrected_clips
 from pipelines.catalog.tables.change import new_values
 from pipelines.catalog.tables.spill import insert, spilling
+from pipelines.catalog.transaction import transaction
 from pipelines.store.commit import compact, compact_sources
 from pipelines.store.dependents import without_outdated
 from workers.tasks import each
@@ -55,8 +56,9 @@ def take_in(dataset: Dataset) -> None:
     for survey in each(_survey, calls):
         columns |= survey.columns
         spent |= survey.spent
-        for scored in survey.corrected:
-            add_scores(dataset, scored)
+        for scored in filter(len, survey.corrected):
+            with transaction(dataset):  # a correction writes the same file
+                add_scores(dataset, scored)
     con = spilling()
     insert(con, "new_values", pa.table({"source_id": list(map(_source_of, files)), "file": files}))
     compact(dataset, new_values(con, partial(_with_scores, root), list(columns.values())), spent=files)

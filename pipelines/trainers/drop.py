@@ -33,12 +33,12 @@ def drop_piece(dataset: Dataset, decision: str, clip: Planned, model: Model | No
     """
     clip_id, splits = clip.row["clip_id"], []
     with changing(dataset) as catalog:
-        if len(clip.files) > 1:
+        if len(clip.files) > 1:  # the other pieces stay kept, as the person has seen them
             start_s, end_s = _stored_times(dataset, clip, model, number)
             if number < len(clip.files) - 1:
-                splits.append(corrections.split(catalog, clip_id, end_s))
+                splits.append(corrections.split(catalog, clip_id, end_s, score=False))
             if number > 0:
-                splits.append(corrections.split(catalog, clip_id, start_s))
+                splits.append(corrections.split(catalog, clip_id, start_s, score=False))
                 clip_id = splits[-1].clip_ids[1]
         chosen = manual_edits.choose(dataset, catalog.now(), decision, {clip_id: "drop"})
     return Dropped(clip_id, chosen.before[clip_id], [each.change.number for each in splits if each.change])

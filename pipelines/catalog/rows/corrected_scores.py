@@ -1,7 +1,7 @@
 """Scores of corrected clips: `edits/scores.parquet`. The rows in `clips/` keep theirs, so an undo needs no scoring.
 
 One row for each state in which a clip was scored, the latest last: `clip_id`, the `key` of its correction, and the
-measured columns as a JSON object in `values`. Only the holder of the job's lock writes it.
+measured columns as a JSON object in `values`. Scores are added in a transaction.
 """
 
 import json

@@ -1,10 +1,13 @@
-"""Scoring a corrected clip does not bring back what its job had cropped or trimmed away."""
+"""A corrected clip is judged by its own frames, and gets nothing back that its job had cropped or trimmed away."""
+
+import subprocess
 
 import pytest
 
 import clipmill
 from curation.scorers.overlays import overlays
 from tests.curation.scorers.test_social_video import write_recording
+from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 
 
@@ -12,10 +15,34 @@ def test_the_parts_of_a_screen_recording_get_neither_its_button_nor_its_end_back
     write_recording(tmp_path / "a.mp4")
     with in_process():
         clips = clipmill.curate(tmp_path / "a.mp4", tmp_path / "out", preset="clean", shards={"write": False})
-        clips.split_clip(clips[0].clip_id, at=3.4)
         monkeypatch.setattr(overlays, "floating_button", lambda frames: None)  # as if only the whole video showed it
+        clips.split_clip(clips[0].clip_id, at=3.4)
         first, last = clipmill.score(tmp_path / "out").to_arrow().sort_by("start_s").to_pylist()
     assert "crop_area" not in first["correction"], "it is no longer stale"
     assert first["clean_end_s"] == pytest.approx(2.6, abs=0.1)
     assert last["overlay_left"] > 0.6
     assert last["clean_right"] < 467 / 512
+
+
+def test_filters_judge_the_frames_that_a_correction_leaves(tmp_path):
+    moving, video, out = tmp_path / "moving.mp4", tmp_path / "a.mp4", tmp_path / "out"
+    make_film(moving, [Shot("bikes.2", 50)], size=(320, 136))
+    subprocess.run(["ffmpeg", "-v", "error", "-i", moving, "-vf", "tpad=stop=75:stop_mode=clone", video], check=True)
+    job = {"cuts": {"detector": "off"}, "decision": {"preset": "none"}, "shards": {"write": False}}
+    with in_process():
+        clips = clipmill.curate(video, out, progress=False, **job)
+    (whole,) = clips
+    clips.decide({"motion.coarse": {"min": whole.motion_coarse / 2}})
+    clips.decide({"motion.coarse": {"min": whole.motion_coarse * 1.2}}, "fast")
+
+    def kept(name):
+        return [clip.clip_id for clip in clipmill.open(out, name)]
+
+    assert (kept("default"), kept("fast")) == ([whole.clip_id], [])
+    first, frozen = clips.split_clip(whole.clip_id, at=2.1)
+    assert kept("default") == kept("fast") == [first.clip_id]
+    with in_process():
+        scored = clipmill.score(out, progress=False)
+    assert [clip.motion_coarse for clip in scored] == [first.motion_coarse, frozen.motion_coarse]
+    clips.undo_edit()
+    assert (kept("default"), kept("fast")) == ([whole.clip_id], [])

@@ -149,7 +149,7 @@ def test_an_export_is_looked_at_written_and_listed(service: Service) -> None:
     assert (looked.status_code, looked.json()["state"]) == (202, "planned")
     assert [(each["name"], each["clips"]) for each in looked.json()["buckets"]] == [("clips", 3)]
     few = wanted | {"trainer": "musubi-tuner", "max_sizes": 1, "frames": [5], "dry_run": True}
-    assert "--max-sizes 1 takes" in str(service.http.post("/api/jobs/films-1/exports", json=few).json())
+    assert "your limit takes" in str(service.http.post("/api/jobs/films-1/exports", json=few).json())
     assert service.http.get("/api/jobs/films-1/exports").json() == []
     assert not (root / "exports").exists()
     assert service.http.post("/api/jobs/films-1/exports", json=wanted).json()["state"] == "running"

@@ -90,7 +90,7 @@ def test_clips_share_more_where_the_trainer_needs_full_buckets() -> None:
 def test_fewer_sizes_say_what_they_cost(dozen: Dataset) -> None:
     usual, plan = planned(dozen), preview(dozen, Order("musubi-tuner", "all", max_sizes=4))
     crops = [lost((clip.row["width"], clip.row["height"]), clip.size) for clip in plan.clips]
-    (note,) = [note for note in plan.notes if note.startswith("--max-sizes 4")]
+    (note,) = [note for note in plan.notes if note.endswith("(--max-sizes 4)")]
     assert len({clip.size for clip in plan.clips}) == 4
     assert f"from {len(set(usual.values()))} to 4" in note
     assert f"up to {100 * max(crops):.0f} % of the image is cut off {sum(each > 0.1 for each in crops)} clips" in note
