@@ -5,13 +5,15 @@ Only the scores that need no large model are measured here, in this process. `cl
 
 import logging
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
 
 import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, correction_of
 from curation.rules.repairs import limit_of
 from curation.scoring.plan import Task, given_by, only
-from curation.weights.registry import WeightsUnavailable
+from curation.scoring.scorer import INSPECT
+from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision
 from pipelines.catalog.queries.cache import Catalog
@@ -48,7 +50,8 @@ def score_corrected(catalog: Catalog, clip_ids: Sequence[str]) -> None:
         return
     rows = corrected_rows_of(catalog.edits.refresh(), clip_ids, [CORRECTION])
     stale = {score for correction in map(correction_of, rows) if correction for score in correction.stale}
-    tasks = only([task for task in spec.scoring_tasks() if task.in_reader], stale)
+    cheap = [replace(task, in_reader=True) for task in spec.scoring_tasks() if task.stage == INSPECT]
+    tasks = only(cheap, stale)
     if given_by(tasks).isdisjoint(_filtered_columns(dataset)):
         return
     try:
