@@ -6,13 +6,13 @@ from itertools import groupby
 from typing import Any
 
 from curation import gpu
+from curation.advice import Advised
 from curation.clips.frames import ClipFrames
 from curation.errors import CannotDecode
 from curation.scorers.captions import chat
 from curation.scorers.captions.captioners import Captioners
 from curation.scoring.scorer import KEY_FRAMES, ClipInput
 from curation.weights.packaged import WeightsUnavailable
-from curation.advice import Advised
 from curation.weights.registry import Choice, check, load
 from pipelines.catalog.dataset import DatasetError
 from pipelines.trainers._destination import Destination

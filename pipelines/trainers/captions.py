@@ -36,7 +36,9 @@ def captioner(which: str | None, trigger: str = "") -> Captioner:
     trigger = " ".join(trigger.split())
     if which == "none":
         if not trigger:
-            raise OptionError("--trigger", "without captions the trigger word is all that a clip is trained on: give one")
+            raise OptionError(
+                "--trigger", "without captions the trigger word is all that a clip is trained on: give one"
+            )
         return lambda row: trigger
     chosen = _chosen(which)
 

@@ -314,7 +314,9 @@ def _rows(exported: Kept, split: str, columns: Sequence[str]) -> list[dict[str, 
     decision, limit = exported.record["name"], limit_of(exported.record)
     if not len(exported.selected.clips):
         raise NothingKept(
-            Advised(f"decision {decision!r} keeps no clip", ": decide with wider rules (clipmill decide), or export another")
+            Advised(
+                f"decision {decision!r} keeps no clip", ": decide with wider rules (clipmill decide), or export another"
+            )
         )
     rows = []
     for side, row in exported.rows(list(dict.fromkeys([*_COLUMNS, *columns]))):

@@ -271,7 +271,9 @@ def _sizing(order: Order, trainer: Trainer, model: Model, record: Record) -> Siz
         raise DatasetError("--max-sizes takes a number from 0 up, and does not go with --exact-size")
     step = model.size_step_px
     if order.size is not None and math.prod(order.size) < step * step:
-        raise OptionError("--size", f"the size is too small: {order.trainer} takes at least {step}x{step} for {model.name}")
+        raise OptionError(
+            "--size", f"the size is too small: {order.trainer} takes at least {step}x{step} for {model.name}"
+        )
     if order.exact_size is not None:
         if order.size is not None:
             raise DatasetError("give --size or --exact-size, not both")
@@ -329,13 +331,13 @@ def _lengths(order: Order, model: Model | None) -> Lengths | None:
             raise OptionError(
                 "--frames",
                 f"{model.name} takes clips of {model.frame_step}n+{model.extra_frames} frames, not of {frames}: "
-                f"with {order.trainer}, choose from {', '.join(map(str, model.only_lengths))}"
+                f"with {order.trainer}, choose from {', '.join(map(str, model.only_lengths))}",
             )
         if model.fitting(frames) <= 1 or published.fitting(frames) != frames:
             near = max(model.fitting(frames), model.frame_step + 1)
             raise OptionError(
                 "--frames",
                 f"{model.name} takes clips of {model.frame_step}n+1 frames, not of {frames}: try {near} or "
-                f"{near + model.frame_step}"
+                f"{near + model.frame_step}",
             )
     return tuple(sorted({model.fitting(frames) for frames in order.lengths or ()})) or None

@@ -22,9 +22,7 @@ _LISTED_FILTERS = 5
 class SaveDialog:
     """Asks for a name, and gives it to `save`, which says whether the decision is saved."""
 
-    def __init__(
-        self, name: str, replaces: Callable[[str], str], save: Callable[[str], Awaitable[bool]]
-    ) -> None:
+    def __init__(self, name: str, replaces: Callable[[str], str], save: Callable[[str], Awaitable[bool]]) -> None:
         """`replaces` says what saving under a name would change; nothing for a new one."""
         self._what_it_replaces, self._save = replaces, save
         self._told = ""  # the name of which the person knows what it would replace

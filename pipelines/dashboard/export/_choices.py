@@ -90,8 +90,7 @@ class Choices(BaseModel):
         if not typed:
             return place(dataset, order)
         if not any_folder:
-            raise OptionError("-o", "this dashboard writes only into the dataset; run the command for another folder"
-            )
+            raise OptionError("-o", "this dashboard writes only into the dataset; run the command for another folder")
         if "://" in typed or "::" in typed:
             raise OptionError("-o", "give a path on this machine; the command also writes to a URL")
         try:
@@ -113,7 +112,9 @@ def _latest(dataset: Dataset, decisions: str) -> Record | None:
     if not dataset.storage.is_local:
         return None
     with suppress(OSError, ValueError, NewerFormat):  # there is none, or its plan will say what is wrong with it
-        path = max(dataset.storage.local("exports").glob(f"{decisions}/*/{RECORD}"), key=lambda each: each.stat().st_mtime)
+        path = max(
+            dataset.storage.local("exports").glob(f"{decisions}/*/{RECORD}"), key=lambda each: each.stat().st_mtime
+        )
         return parse_record(Record, path.read_bytes(), RECORD, key="version")
     return None
 

@@ -200,7 +200,11 @@ def test_another_browser_shows_and_downloads_what_was_written(page: Page, one_br
 
 
 def test_a_refusal_marks_its_field_and_names_no_option(page: Page) -> None:
-    for name, value, label in (("template", "{nothing}", "Template"), ("frames", "34", "Frames"), ("frames", "997", "Frames")):
+    for name, value, label in (
+        ("template", "{nothing}", "Template"),
+        ("frames", "34", "Frames"),
+        ("frames", "997", "Frames"),
+    ):
         page.locator(f"[name={name}]").fill(value)
         expect(page.locator("#summary p")).to_have_text(re.compile(f"^{label}: .*{value}"))
         expect(page.locator("#summary")).not_to_contain_text("--")

@@ -6,7 +6,6 @@ import shutil
 import tarfile
 from pathlib import Path
 from typing import Any
-from typing import Any
 
 import av
 import cv2
@@ -15,11 +14,10 @@ from click.testing import CliRunner, Result
 
 import clipmill
 from curation.storage.storage import Storage
-from pipelines.export.shards.video_format import chosen_format
-from curation.storage.storage import Storage
 from curation.video.color import Color
 from pipelines.commands.main import main
 from pipelines.export.shards.keys import Keys, record_keys
+from pipelines.export.shards.video_format import chosen_format
 from tests.curation.footage.footage_videos import X264, decoded, ffmpeg
 
 
