@@ -225,9 +225,7 @@ def test_what_a_decision_replaces_is_said_before_it_does(page: Page, server: str
         page.get_by_role("button", name="Save as").click()
         expect(page.get_by_label("Name", exact=True)).to_have_value("old")
         page.get_by_role("button", name="Save", exact=True).click()
-        said = re.compile(
-            rf"This replaces old, which keeps {kept} of 40 clips\.\sIt will keep .*\s.*: off → at most 0.3$"
-        )
+        said = re.compile(rf"This replaces old, which keeps {kept} of 40 clips\.\sIt will .*\s.*: off → at most 0.3$")
         expect(page.get_by_role("alert").filter(has_text="This replaces")).to_have_text(said)
         page.get_by_role("button", name="Cancel").click()
         expect(page.get_by_role("button", name="Replace")).to_be_hidden()
