@@ -33,6 +33,8 @@ class ProgressOut(BaseModel):
     sources_done: int
     failed: int
     duplicates: int
+    without_clips: int = Field(default=0, description="Videos that were read whole and gave no clip.")
+    broken_uploads: int = Field(default=0, description="Uploaded videos that could not be read.")
     clips: int
     video_s: float
     kept_s: float = Field(description="In clips.")
@@ -76,6 +78,8 @@ def progress_of(jobs: Jobs, job: str) -> ProgressOut:
         sources_done=done,
         failed=max(counts.failed if counts else 0, tally.sources["failed"]),
         duplicates=tally.sources["duplicate"],
+        without_clips=tally.without_clips,
+        broken_uploads=tally.broken_uploads,
         clips=max(counts.clips if counts else 0, tally.clips),
         video_s=round(tally.video_s, 3),
         kept_s=round(tally.kept_s, 3),

@@ -18,6 +18,8 @@ from curation.fetch.member import file_name
 from curation.storage.arrow_memory import arrow_file
 from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
 from pipelines.catalog.tables.sql import COSTS, LOSSES
+from pipelines.inputs.uploads import upload_name
+from pipelines.service.uploads.broken import REASONS
 
 MOST_EXAMPLES = 3
 
@@ -31,6 +33,8 @@ class Tally:
         reasons: failed sources by reason.
         examples: the reasons and the file names of a few of them.
         score_errors: clips that could not be scored, by score.
+        without_clips: sources that were read whole and gave no clip.
+        broken_uploads: failed sources that `delete_broken` would delete.
         cpu_s: processor seconds by stage.
         lost_s: seconds of video lost, by the column of `sources` that counts them.
     """
@@ -39,6 +43,8 @@ class Tally:
     reasons: Counter[str] = field(default_factory=Counter)
     examples: tuple[tuple[str, str], ...] = ()
     score_errors: Counter[str] = field(default_factory=Counter)
+    without_clips: int = 0
+    broken_uploads: int = 0
     clips: int = 0
     video_s: float = 0.0
     kept_s: float = 0.0
@@ -82,7 +88,11 @@ class Tallies:
 def _sources(dataset: Dataset, name: str) -> Tally:
     table = dataset.read_table(name)
     failed = table.filter((pc.field("status") == "failed") | (pc.field("reason") == "truncated"))
+    is_whole = (pc.field("status") == "ok") & ~pc.field("reason").isin(["truncated"])
+    broken = failed.filter((pc.field("status") == "failed") & pc.field("reason").isin(sorted(REASONS)))
     return Tally(
+        without_clips=len(table.filter(is_whole & (pc.field("clips") == 0))),
+        broken_uploads=sum(bool(upload_name(dataset.storage, uri)) for uri in broken["source_uri"].to_pylist()),
         sources=_counts(table["status"]),
         reasons=_counts(failed["reason"]),
         examples=_examples(failed),

@@ -225,6 +225,11 @@ function entry(id, isRun) {
   button("cancel", isRun ? "Stop" : "Cancel", () => ask("POST", `/api/jobs/${id}/cancel`));
   button("resume", "Resume", () => hasUploadLeft(parts) ? resumeUpload(parts) : ask("POST", `/api/jobs/${id}/resume`));
   button("retry", "Retry failed videos", () => ask("POST", `/api/jobs/${id}/resume?retry_failed=true`));
+  button("tidy", "Remove broken uploads", async () => {
+    if (!confirm(`Delete ${counted(parts.progress.broken_uploads, "uploaded video")} of ${id} that could not be read?`)) return;
+    await ask("DELETE", `/api/jobs/${id}/uploads/broken`);
+    parts.isOutdated = true;
+  });
   button("remove", "Delete", async () => {
     const holders = await ask("GET", `/api/jobs/${id}/holders`);
     const held = `${id} is still needed:\n\n${holders.map(each => `• ${each.about}\n`).join("")}\nThey will lose this data for good. `;
@@ -264,13 +269,14 @@ function statusWords(job, progress) {
   return [...facts, job.message].filter(Boolean).join(" · ");
 }
 
-function errorWords({errors, failed_examples}) {
+function errorWords({errors, failed_examples, without_clips}) {
   const {sources: {input_changed, ...sources} = {}, ...scores} = errors;
   const named = (n, names = []) => names.length ? ` (${names.join(", ")}${n > names.length ? ", …" : ""})` : "";
   const videos = Object.entries(sources).map(([reason, n]) => `${counted(n, "video")} failed: ${reason.replaceAll("_", " ")}${named(n, failed_examples[reason])}`);
   const changed = input_changed ? [`${counted(input_changed, "changed video")} to be curated again`] : [];
   const clips = Object.entries(scores).map(([score, {unscored}]) => `${score} failed on ${counted(unscored, "clip")}`);
-  return [...videos, ...changed, ...clips].join(" · ");
+  const empty = without_clips ? [`${counted(without_clips, "video")} gave no clip`] : [];
+  return [...videos, ...empty, ...changed, ...clips].join(" · ");
 }
 
 function drawErrors(parts, job, progress) {
@@ -329,6 +335,7 @@ function draw(job, progress) {
   parts.resume.hidden = !ended || job.state === "succeeded" || !mine;
   parts.resume.textContent = job.only_scoring_failed ? "Try scoring again" : "Resume";
   parts.retry.hidden = !ended || !mine || !progress?.failed;
+  parts.tidy.hidden = !ended || !mine || !progress?.broken_uploads;
   parts.remove.hidden = !ended || !mine;
   parts.add.hidden = isRun || !mine || !(ended || job.state === "uploading");
   return parts;

@@ -8,7 +8,7 @@ import tempfile
 import threading
 import zlib
 from collections import Counter
-from collections.abc import AsyncIterable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterable, Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -28,6 +28,7 @@ from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.record import Record
 from pipelines.service.jobs.store import JobError
 from pipelines.service.uploads import photos
+from pipelines.service.uploads.broken import broken_uploads
 
 _PART_BYTES = 240  # file systems allow 255, and a sidecar's name is longer than its video's
 _NAME_BYTES = 700  # object stores allow 1024, with the dataset's path
@@ -76,7 +77,7 @@ class Uploads:
         """
         record = self._jobs.check_takes_uploads(job)
         storage, checksums = self._jobs.storage(job), checksums or {}
-        stored, removed = stored_sizes(storage), _removed_names(storage)
+        stored, removed = _staying_sizes(storage, sizes), _removed_names(storage)
         needed = Needed(left_out=_why_left_out(sizes, stored, removed))
         for name in sizes:
             if name in needed.left_out:
@@ -102,7 +103,7 @@ class Uploads:
         return needed
 
     async def receive(self, job: str, name: str, size: int, chunks: AsyncIterable[bytes]) -> None:
-        """Store one file. Captions wait until the job is queued, and a video is never replaced.
+        """Store one file. Captions wait until the job is queued, and only a broken video is replaced.
 
         Raises:
             JobError: 422 a name, kind or table that is not taken, 409 a busy job or a name that is taken,
@@ -138,7 +139,7 @@ class Uploads:
         if why := _why_unfit(name, size):
             raise JobError(422, f"{name!r}: {why}")
         storage = self._jobs.storage(job)
-        stored_size = _stored_size(storage, name) if has_films_name(name) else None
+        stored_size = _staying_size(storage, name) if has_films_name(name) else None
         why = _why_taken(name, size, stored_size, _removed_names(storage))
         if why == _NAMESAKE:
             self._refuse(job, name)
@@ -225,6 +226,8 @@ class Uploads:
         if not has_films_name(name):
             self._commit_captions(record.id, name, staged.read_bytes())
             return
+        if storage.exists(f"{FOLDER}/{name}") and broken_uploads(storage, [name]):
+            storage.remove(f"{FOLDER}/{name}")
         storage.create_from(f"{FOLDER}/{name}", staged)
         with self._changing_captions(record.id) as captions:
             captions.note_video(name)
@@ -282,8 +285,17 @@ def stored_sizes(storage: Storage, folder: str = FOLDER) -> dict[str, int]:
     return {path.removeprefix(f"{storage.path(folder)}/"): int(entry["size"]) for path, entry in found.items()}
 
 
-def _stored_size(storage: Storage, name: str) -> int | None:
-    return storage.size(f"{FOLDER}/{name}") if storage.exists(f"{FOLDER}/{name}") else None
+def _staying_sizes(storage: Storage, names: Collection[str]) -> dict[str, int]:
+    """Return the bytes of the stored files of these names, without those that a new one would replace."""
+    stored = {name: size for name, size in stored_sizes(storage).items() if name in names}
+    broken = broken_uploads(storage, stored)
+    return {name: size for name, size in stored.items() if name not in broken}
+
+
+def _staying_size(storage: Storage, name: str) -> int | None:
+    if not storage.exists(f"{FOLDER}/{name}") or broken_uploads(storage, [name]):
+        return None
+    return storage.size(f"{FOLDER}/{name}")
 
 
 def _removed_names(storage: Storage) -> set[str]:
@@ -298,7 +310,7 @@ def _removed_names(storage: Storage) -> set[str]:
 
 def why_left_out(storage: Storage | None, sizes: Mapping[str, int]) -> dict[str, str]:
     """Return why this job, or any, refuses some of these files, as far as their names and sizes tell."""
-    stored, removed = (stored_sizes(storage), _removed_names(storage)) if storage else ({}, set())
+    stored, removed = (_staying_sizes(storage, sizes), _removed_names(storage)) if storage else ({}, set())
     return _why_left_out(sizes, stored, removed)
 
 

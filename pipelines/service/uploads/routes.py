@@ -21,7 +21,8 @@ from pipelines.service.jobs.manager import Jobs
 from pipelines.service.jobs.routes import JobId, fault_responses, needs
 from pipelines.service.jobs.store import JobError
 from pipelines.service.uploads import photos
-from pipelines.service.uploads.receiver import Needed, Uploads, why_left_out
+from pipelines.service.uploads.broken import delete_broken
+from pipelines.service.uploads.receiver import Needed, Uploads, stored_sizes, why_left_out
 
 _BODY = {
     "requestBody": {
@@ -79,6 +80,13 @@ def upload_api(jobs: Jobs) -> APIRouter:
         """Send a video, or a file of captions, to a job that has ended or waits for uploads. It starts nothing."""
         with _body_size(request, name) as size:
             await uploads.receive(job, name, size, request.stream())
+
+    @router.delete("/jobs/{job}/uploads/broken", status_code=204, responses=fault_responses(404, 409))
+    def delete_broken_uploads(job: JobId) -> None:
+        """Delete the uploaded videos that could not be read, with their captions."""
+        jobs.check_takes_uploads(job)
+        with jobs.captions_lock:
+            delete_broken(jobs.storage(job), stored_sizes(jobs.storage(job)))
 
     @router.put("/jobs/{job}/photos", responses=fault_responses(404, 409, 411, 507), openapi_extra=_BODY)
     async def upload_photo(request: Request, job: JobId, name: str) -> PhotoOut:

@@ -16,6 +16,7 @@ from hypothesis import HealthCheck, Phase, example, given
 from hypothesis import strategies as st
 
 import clipmill
+from curation.clips.correction import correction_of
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_decision, read_rows
@@ -209,7 +210,8 @@ def test_corrections_carry_over_with_their_scores_and_never_overlap(root: Path) 
     first.crop_clip(early, (0, 0, 0.5, 1))
     first = clipmill.score(root / "part-0", progress=False)
     second.join_clips(early, late)
-    assert not merge([f"{root}/part-*"], f"{root}/all", Options()).warnings
+    warnings = merge([f"{root}/part-*"], f"{root}/all", Options()).warnings
+    assert all(warning.startswith("1 clip has stale scores") for warning in warnings)
 
     def corrected(clips: clipmill.Clips) -> list[tuple[Any, ...]]:
         own = (clip for clip in clips if clip.source_id == half.source_id)
@@ -218,6 +220,8 @@ def test_corrections_carry_over_with_their_scores_and_never_overlap(root: Path) 
     (cropped, joined), in_part = corrected(clipmill.open(root / "all")), corrected(first)
     assert cropped == in_part[0]
     assert joined[1:3] == (in_part[1][1] + in_part[2][1], None), "the split of one part and the join of the other"
+    stale = [correction_of(clipmill.open(root / "all")[each[0]]).stale for each in (cropped, joined)]
+    assert list(map(bool, stale)) == [False, True], "no part has scored the frames of the joined one"
     assert joined[0] in read_rows(Dataset(root / "all"), "default")["clip_id"].to_pylist()
     first.join_clips(early, half.clip_id)
     merge([f"{root}/part-*"], f"{root}/all", Options())

@@ -11,9 +11,12 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 import clipmill
 from curation.source import failed_row
+from pipelines.api.whole_job import curate as curate_job
 from pipelines.catalog.dataset import Dataset
 from pipelines.store.commit import Committer
+from tests.media import Shot, make_film
 from tests.pipelines.fake_ray import FakeRay
+from tests.pipelines.job.in_process import in_process
 from tests.pipelines.service.service_thread import serving
 from tests.pipelines.service.stepped_service import Service, exported_job
 from tests.pipelines.service.test_only_a_browser import SCREENSHOTS
@@ -191,6 +194,42 @@ def test_a_row_follows_edits_and_names_failed_videos(served, page):
     clipmill.open(root)[:1].drop()
     shows(row, "2 of 3 clips kept", "1 video failed: no video stream (broken.mp4)")
     expect(row.get_by_role("link", name="Errors")).to_have_attribute("href", "/d/corpus/errors")
+
+
+def test_a_broken_upload_is_replaced_or_removed_and_a_video_without_clips_is_counted(served, page, tmp_path):
+    service, root = served.service, served.service.folder / "data/mended"
+    make_film(tmp_path / "a.mp4", [Shot("bunny", 60)], size=(160, 90))
+    make_film(tmp_path / "b.mp4", [Shot("bunny", 6)], size=(160, 90))
+    good = {"a.mp4": (tmp_path / "a.mp4").read_bytes()}
+    row = page.locator("[data-job=mended]")
+
+    def curate():
+        shows(row.locator(".state"), "running")
+        with in_process():
+            curate_job(service.ray.specs[-1], add=True)
+        service.ray.set("mended", "SUCCEEDED", 0)
+        shows(row.locator(".state"), "succeeded")
+
+    def add(files):
+        row.get_by_role("button", name="Add videos").click()
+        choose(row, files)
+
+    make_film(tmp_path / "c.mp4", [Shot("bikes.2", 60)], size=(160, 90))
+    files = {name: (tmp_path / name).read_bytes() for name in ("b.mp4", "c.mp4")}
+    new_job(page, "mended", files | {"a.mp4": good["a.mp4"][:2000], "d.mp4": b"no video at all"}).click()
+    curate()
+    shows(row, "2 videos failed", "1 video gave no clip")
+    add(good | {"c.mp4": good["a.mp4"]})
+    assert listed(row)["c.mp4"].startswith("left out: the dataset has another video of that name")
+    row.get_by_role("button", name="Add", exact=True).click()
+    curate()
+    shows(row, "of 2 clips kept", "1 video failed")
+
+    page.once("dialog", lambda dialog: dialog.accept())
+    row.get_by_role("button", name="Remove broken uploads").click()
+    shows(row, "3 of 3 videos done")
+    expect(row).not_to_contain_text("failed:")
+    assert sorted(path.name for path in (root / "uploads").iterdir()) == ["a.mp4", "b.mp4", "c.mp4"]
 
 
 def test_a_row_says_that_ray_is_away_and_names_no_folder_of_the_server(served, page, monkeypatch):
