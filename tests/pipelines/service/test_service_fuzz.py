@@ -56,6 +56,7 @@ OPERATIONS = [
     ("GET", "/api/cluster"), ("GET", "/api/queue"), ("POST", "/api/queue/pause"), ("POST", "/api/queue/resume"),
     ("POST", "/api/runs"), ("POST", "/api/runs/check"), ("GET", "/api/jobs/{job}/recipe"),
     ("POST", "/api/jobs/{job}/uploads/check"), ("PUT", "/api/jobs/{job}/uploads"),
+    ("DELETE", "/api/jobs/{job}/uploads/broken"),
     ("POST", "/api/samples"), ("GET", "/api/samples"), ("POST", "/api/runs/recipe"),
     ("GET", "/api/jobs/{job}/photos"), ("PUT", "/api/jobs/{job}/photos"), ("DELETE", "/api/jobs/{job}/photos"),
 ]  # fmt: skip
