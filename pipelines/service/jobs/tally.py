@@ -19,9 +19,10 @@ from curation.storage.arrow_memory import arrow_file
 from pipelines.catalog.dataset import NEXT, Dataset, is_compacted
 from pipelines.catalog.tables.sql import COSTS, LOSSES
 from pipelines.inputs.uploads import upload_name
-from pipelines.service.uploads.broken import REASONS
 
 MOST_EXAMPLES = 3
+BROKEN = ("truncated", "not_a_video", "undecodable", "no_frames", "no_dimensions", "no_timestamps", "no_video_stream")
+"""The reasons that blame the file. After a timeout or a crash, an upload may be the only copy of a good video."""
 
 
 @dataclass
@@ -89,7 +90,7 @@ def _sources(dataset: Dataset, name: str) -> Tally:
     table = dataset.read_table(name)
     failed = table.filter((pc.field("status") == "failed") | (pc.field("reason") == "truncated"))
     is_whole = (pc.field("status") == "ok") & ~pc.field("reason").isin(["truncated"])
-    broken = failed.filter((pc.field("status") == "failed") & pc.field("reason").isin(sorted(REASONS)))
+    broken = failed.filter((pc.field("status") == "failed") & pc.field("reason").isin(BROKEN))
     return Tally(
         without_clips=len(table.filter(is_whole & (pc.field("clips") == 0))),
         broken_uploads=sum(bool(upload_name(dataset.storage, uri)) for uri in broken["source_uri"].to_pylist()),

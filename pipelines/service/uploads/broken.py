@@ -11,19 +11,15 @@ from pipelines.catalog.transaction import transaction
 from pipelines.inputs.upload_captions import FOLDER
 from pipelines.inputs.uploads import delete_uploads
 from pipelines.service.jobs.store import JobError
+from pipelines.service.jobs.tally import BROKEN
 from pipelines.store.commit import compact_sources
-
-REASONS = frozenset(
-    {"truncated", "not_a_video", "undecodable", "no_frames", "no_dimensions", "no_timestamps", "no_video_stream"}
-)
-"""Those that blame the file. After a timeout or a crash, it may be the only copy of a good video."""
 
 
 def broken_uploads(storage: Storage, names: Iterable[str]) -> dict[str, dict[str, Any]]:
     """Return the rows of `sources/` of those of these stored uploads that are broken, by name."""
     by_uri = {storage.url(f"{FOLDER}/{name}"): name for name in names}
     rows = Dataset(storage.root).sources(list(by_uri)).to_pylist() if by_uri else []
-    found = {by_uri[row["source_uri"]]: row for row in rows if row["reason"] in REASONS}
+    found = {by_uri[row["source_uri"]]: row for row in rows if row["reason"] in BROKEN}
     # Another size: a good copy has come since, and waits for the job.
     return {name: row for name, row in found.items() if row["size_bytes"] == storage.size(f"{FOLDER}/{name}")}
 
