@@ -1,5 +1,7 @@
 """The floating-point type in which a pretrained model runs on a device."""
 
+from __future__ import annotations
+
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 

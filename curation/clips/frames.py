@@ -202,7 +202,7 @@ class ClipFrames:
                 numbers = [number for number in video.grid_numbers(fps or 1).tolist() if number in shown]
             for number, frame in video.at(numbers):
                 if box is None:
-                    images[number] = video.upright(frame, short_side)
+                    images[number] = video.shrunk(frame, fitted(info.display_size, short_side))
                 else:
                     images[number] = reduced(box.cut(video.upright(frame), info.display_size), short_side)
         numbers = [number for number in numbers if number in images]

@@ -1,5 +1,7 @@
 """A clip on its way from the cut through the scoring stages to the writer."""
 
+from __future__ import annotations
+
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any

@@ -371,7 +371,7 @@ def _motion(luma: np.ndarray, fps: float) -> float:
     if min(frames.shape[1:]) < FLOW_SHORT_SIDE_PX:
         size = scaled_size(frames.shape[1], frames.shape[2], FLOW_SHORT_SIDE_PX)
         frames = np.stack([cv2.resize(frame, size, interpolation=cv2.INTER_CUBIC) for frame in frames])
-    return CoarseMotion().measure(frames, numbers / fps)["score"]
+    return CoarseMotion().measure([(frames, numbers / fps)])[0]["score"]
 
 
 # ----------------------------------------------------------------------------------------------------------------------

@@ -12,8 +12,6 @@ Three things are computed once here that are usually computed for every pixel:
 * the embedding of the frame index is computed once per frame.
 """
 
-from contextlib import nullcontext
-
 import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
@@ -85,12 +83,9 @@ class Attention(nn.Module):
         return self._merge_heads(self._attend(q, k, v), x.shape)
 
     def _attend(self, q: Tensor, k: Tensor, v: Tensor) -> Tensor:
-        # Training avoids cuDNN's kernel at every length. Its backward pass can give NaN where the length is 64 modulo
-        # 128, as at 320x576 and 576x1024 (https://github.com/pytorch/pytorch/issues/196678).
-        with sdpa_kernel(SHORT_SEQUENCE_KERNELS) if torch.is_grad_enabled() else nullcontext():
-            if self.in_float32:
-                return F.scaled_dot_product_attention(q.float(), k.float(), v.float()).to(q.dtype)
-            return F.scaled_dot_product_attention(q, k, v)
+        if self.in_float32:
+            return F.scaled_dot_product_attention(q.float(), k.float(), v.float()).to(q.dtype)
+        return F.scaled_dot_product_attention(q, k, v)
 
     def _split_heads(self, x: Tensor, batch: int, length: int) -> Tensor:
         return x.reshape(batch, length, self.heads, x.shape[-1] // self.heads).transpose(1, 2)

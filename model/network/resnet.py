@@ -7,7 +7,7 @@ the same blocks with a (3, 1, 1) kernel.
 Layout. Every activation is a stack of frames `(B*T, C, H, W)` in channels-last memory, so that in memory it *is* the
 array `(B, T, H, W, C)`. A temporal convolution over (3, 1, 1) is then a 2-D convolution of kernel (3, 1) on the
 same memory seen as an image of `T` rows and `H*W` columns: no transposition, and the convolution libraries'
-fastest layout. On CUDA that takes `torch.compile`: uncompiled, its GroupNorm returns the other layout.
+fastest layout.
 """
 
 import torch

@@ -10,6 +10,7 @@ model's that of its likelihood of the captions.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 import av
@@ -18,6 +19,8 @@ import torch
 
 from curation.precision import fast_autocast
 from curation.scorers.embedding.clip_embeddings import preprocess
+from curation.scorers.motion.coarse_flow import CoarseMotion
+from curation.scorers.motion.farneback_torch import CoarseMotionOnDevice
 from curation.weights import registry
 from tests.benchmarks.harness import print_table
 from tests.gpu_report import inputs
@@ -50,6 +53,7 @@ def uses() -> dict[str, Use]:
             return model._model._encode_image(image)[1]
 
     return {
+        "coarse": Use(lambda model, clips: [each["score"] for each in model.measure([(frames, times_s)] * clips)]),
         "flow": Use(lambda model, clips: [each.score for each in model.score_many([(frames, times_s)] * clips)]),
         "text": Use(lambda model, clips: [model.ratio(keys) for _ in range(clips)]),
         "similarity": Use(lambda model, clips: model.embed_images(keys * clips)),
@@ -70,23 +74,29 @@ def numbers_of(use: Use, model: Any) -> np.ndarray:
     return np.asarray(found.float().cpu() if isinstance(found, torch.Tensor) else found, np.float64)
 
 
-def measure(use: Use, choice: Any) -> list[str]:
-    model = registry.load(choice, device=DEVICE.type)
+def coarse_motion(device: str) -> CoarseMotion:
+    return CoarseMotion() if device == "cpu" else CoarseMotionOnDevice(device)
+
+
+def measure(use: Use, name: str, load: Callable[..., Any]) -> list[str]:
+    model = load(device=DEVICE.type)
     use.run(model, CLIPS)  # the first run plans the kernels
     peak_gib()
     clips_per_s = CLIPS / seconds(lambda: use.run(model, CLIPS))
     memory_gib, found = peak_gib(), numbers_of(use, model)
-    expected = numbers_of(use, registry.load(choice)) if ON_GPU else found
+    expected = numbers_of(use, load(device="cpu")) if ON_GPU else found
     if not np.isfinite(found).all():
-        raise SystemExit(f"{choice.implementation.name} gives {found}")
+        raise SystemExit(f"{name} gives {found}")
     difference = np.linalg.norm(found - expected) / max(np.linalg.norm(expected), 1e-2)
-    return [choice.implementation.name, f"{clips_per_s:.3g}", f"{memory_gib:.1f}", f"{difference:.2%}"]
+    return [name, f"{clips_per_s:.3g}", f"{memory_gib:.1f}", f"{difference:.2%}"]
 
 
 def main() -> None:
     enter_work_folder(__doc__)
     choices = registry.choose("paper", inputs.paper_roles())
-    rows = (measure(use, choices[role]) for role, use in uses().items())
+    models = {role: (each.implementation.name, partial(registry.load, each)) for role, each in choices.items()}
+    models["coarse"] = CoarseMotion.name, coarse_motion
+    rows = (measure(use, *models[role]) for role, use in uses().items())
     print_table(("model", "clips a second", "GiB", "from the CPU's"), rows)
 
 

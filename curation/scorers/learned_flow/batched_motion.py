@@ -22,6 +22,7 @@ from numpy.typing import NDArray
 from curation.errors import CannotScore
 from curation.scorers.motion.coarse_flow import (
     FIELD_SHORT_SIDE_PX,
+    Clip,
     MotionScore,
     check_frames,
     mean_flow_magnitude,
@@ -29,9 +30,6 @@ from curation.scorers.motion.coarse_flow import (
     score_fields,
 )
 from curation.scoring.batching import Batches
-
-Clip = tuple[NDArray[np.uint8], NDArray[np.floating[Any]]]
-"""Frames (N, H, W, 3) RGB or (N, H, W) grey, and their times in seconds (N,)."""
 
 
 class BatchedMotion:

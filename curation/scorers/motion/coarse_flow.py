@@ -10,8 +10,9 @@ that are not exactly 0.5 s apart, as in films of variable frame rate, score like
 """
 
 import itertools
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import cv2
 import numpy as np
@@ -19,6 +20,10 @@ from numpy.typing import NDArray
 
 from curation.errors import CannotScore
 from curation.scorers.motion.camera import GlobalMotion, camera_label, fit_global_motion
+
+Pair = tuple[NDArray[np.uint8], NDArray[np.uint8]]
+Clip = tuple[NDArray[np.uint8], NDArray[np.floating[Any]]]
+"""Frames (N, H, W, 3) RGB or (N, H, W) grey, and their times in seconds (N,)."""
 
 PAIR_S = 0.5
 """Time between the frames of a pair at the paper's 2 fps: the unit of time of every displacement."""
@@ -229,21 +234,25 @@ class CoarseMotion:
         Raises:
             CannotScore: see `check_frames`.
         """
-        return score_fields(*self._fields(frames, times_s))
+        return score_fields(*self._fields([(frames, times_s)])[0])
 
-    def measure(self, frames: NDArray[np.uint8], times_s: NDArray[np.floating]) -> dict[str, float]:
-        """The numbers of `score`, by name, without its camera label."""
-        return _measure_fields(*self._fields(frames, times_s))[0]
+    def measure(self, clips: Sequence[Clip]) -> list[dict[str, float]]:
+        """For each clip, the numbers of `score` by name, without its camera label."""
+        return [_measure_fields(*each)[0] for each in self._fields(clips)]
 
     def _fields(
-        self, frames: NDArray[np.uint8], times_s: NDArray[np.floating]
-    ) -> tuple[NDArray[np.float32], NDArray[np.float64], NDArray[np.float32]]:
-        """The arguments of `score_fields`."""
-        gaps = check_frames(frames, times_s)
-        grey = grey_frames(frames, self.flow_short_side_px)
-        fields, confidence = [], []
-        for before, after in itertools.pairwise(grey):
-            field = reduce_field(self._flow(before, after))
-            fields.append(field)
-            confidence.append(texture(before, (field.shape[1], field.shape[0])))
-        return np.stack(fields), gaps, np.stack(confidence)
+        self, clips: Sequence[Clip]
+    ) -> list[tuple[NDArray[np.float32], NDArray[np.float64], NDArray[np.float32]]]:
+        """For each clip, the arguments of `score_fields`."""
+        gaps = [check_frames(*clip) for clip in clips]
+        greys = [grey_frames(frames, self.flow_short_side_px) for frames, _ in clips]
+        flows = iter(self._flows([pair for grey in greys for pair in itertools.pairwise(grey)]))
+        found = []
+        for grey, gaps_s in zip(greys, gaps, strict=True):
+            fields = np.stack([reduce_field(next(flows)) for _ in gaps_s])
+            _, height, width, _ = fields.shape
+            found.append((fields, gaps_s, np.stack([texture(before, (width, height)) for before in grey[:-1]])))
+        return found
+
+    def _flows(self, pairs: Sequence[Pair]) -> Iterable[NDArray[np.float32]]:
+        return itertools.starmap(self._flow, pairs)

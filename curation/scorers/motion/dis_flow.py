@@ -30,7 +30,7 @@ class DisMotion(CoarseMotion):
         scores: list[float | CannotScore] = []
         for frames, times_s in clips:
             try:
-                fields, gaps_s, _ = self._fields(frames, times_s)
+                fields, gaps_s, _ = self._fields([(frames, times_s)])[0]
                 scores.append(mean_flow_magnitude(fields, gaps_s))
             except CannotScore as error:
                 scores.append(error)

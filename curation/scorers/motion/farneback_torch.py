@@ -8,16 +8,20 @@ Stage contract: see `curation.scorers.learned_flow.batched_motion`.
 """
 
 from collections.abc import Sequence
+from itertools import groupby
 from pathlib import Path
 
 import cv2
 import numpy as np
 import torch
 import torch.nn.functional as F
+from numpy.typing import NDArray
 
 from curation.scorers.learned_flow.batched_motion import BatchedMotion
 from curation.scorers.motion import coarse_flow as motion
+from curation.scoring.batching import Batches
 
+_PAIRS_AT_ONCE = 256
 _MIN_LEVEL_PX = 32
 _BORDER = (0.14, 0.14, 0.4472, 0.4472, 0.4472)  # OpenCV's confidence of the pixels next to the border
 
@@ -194,6 +198,27 @@ def _explains(before: torch.Tensor, after: torch.Tensor, dx: torch.Tensor, dy: t
     return overlap & (shifted < motion.PHASE_GAIN * unshifted)
 
 
+class CoarseMotionOnDevice(motion.CoarseMotion):
+    """The paper's `motion.coarse` in batches over clips. Only the flow is torch's, so the values are OpenCV's."""
+
+    def __init__(self, device: str) -> None:
+        super().__init__()
+        self._device, self._batches = device, Batches(_PAIRS_AT_ONCE, self.name)
+
+    def _flows(self, pairs: Sequence[motion.Pair]) -> list[NDArray[np.float32]]:
+        flows: list[NDArray[np.float32]] = []
+        for _, of_one_size in groupby(pairs, key=lambda pair: pair[0].shape):
+            flows += self._batches.map(self._of_batch, list(of_one_size))
+        return flows
+
+    def _of_batch(self, pairs: Sequence[motion.Pair]) -> list[NDArray[np.float32]]:
+        before, after = torch.from_numpy(np.array(pairs)).to(self._device).unbind(1)
+        shifts = np.array([motion.common_shift(*pair) or (0, 0) for pair in pairs], np.float32)
+        with torch.no_grad(), torch.backends.cudnn.flags(enabled=True, deterministic=True, allow_tf32=False):
+            flows = farneback(before, after, start=torch.from_numpy(shifts).to(self._device))
+        return list(flows.permute(0, 2, 3, 1).contiguous().cpu().numpy())
+
+
 class FarnebackTorchMotion(BatchedMotion):
     """Coarse motion score on a GPU: the same flow and the same score as `coarse_flow.CoarseMotion`."""
 
@@ -204,7 +229,7 @@ class FarnebackTorchMotion(BatchedMotion):
         *,
         weights: Sequence[Path] | None = None,
         device: str = "cuda",
-        batch: int = 256,
+        batch: int = _PAIRS_AT_ONCE,
         flow_short_side_px: int = motion.FLOW_SHORT_SIDE_PX,
     ) -> None:
         """`weights` is there because every model takes it; Farneback has none."""

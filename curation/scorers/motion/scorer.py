@@ -90,14 +90,21 @@ class Motion(Inspection):
         from curation.scorers.motion.coarse_flow import CoarseMotion
 
         self._motion = CoarseMotion()
+        if self._is_papers and context.device != "cpu":
+            from curation.scorers.motion.farneback_torch import CoarseMotionOnDevice
+
+            self._motion = CoarseMotionOnDevice(context.device)
 
     def score(self, clips: Sequence[ClipInput]) -> list[Any]:
-        return [motion_values(self._measure(clip)) | _path_values(clip) for clip in clips]
+        measured = zip(clips, self._measure(clips), strict=True)
+        return [motion_values(numbers) | _path_values(clip) for clip, numbers in measured]
 
-    def _measure(self, clip: ClipInput) -> dict[str, float]:
+    def _measure(self, clips: Sequence[ClipInput]) -> list[dict[str, float]]:
         from curation.scorers.motion._chained_flow import chained_motion
 
-        return self._motion.measure(clip.frames, clip.times) if self._is_papers else chained_motion(clip)
+        if self._is_papers:
+            return self._motion.measure([(clip.frames, clip.times) for clip in clips])
+        return list(map(chained_motion, clips))
 
 
 def _path_values(clip: ClipInput) -> dict[str, Any]:

@@ -4,6 +4,8 @@
 and PyTorch on a GPU).
 """
 
+from __future__ import annotations
+
 import functools
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -28,7 +28,7 @@ from model.data.buckets import sizes as bucket_sizes
 from model.families.json_files import read_json
 from model.families.svd.encode import frozen_parts
 from model.network.activation_memory import ActivationBytes, count_activations
-from model.network.attention import Attention, VideoTransformer
+from model.network.attention import MAX_SEQUENCES, Attention, VideoTransformer
 from model.network.checkpoints import is_temporal
 from model.network.unet import UNetConfig, VideoUNet
 from model.network.unet_config import DIFFUSERS_CLASS
@@ -40,6 +40,7 @@ from model.training.step.sharding import KEPT, Blocks, recompute
 
 SMALL_CHANNELS, SMALL_PLACES = 64, 1024
 """Networks and batches up to this size (batch x frames x height x width) are run on the CPU to count their bytes."""
+_FLASH_TILE = 128
 
 
 @dataclass(frozen=True)
@@ -187,8 +188,17 @@ def estimate_memory(
         states=states,
         gathered=gathered,
         activations=counted.kept,
-        recompute=counted.largest_recompute,
+        recompute=counted.largest_recompute + _attention_workspace_bytes(config, shape, compute),
     )
+
+
+def _attention_workspace_bytes(config: UNetConfig, shape: Shape, compute: ComputeConfig) -> int:
+    """Flash attention's backward pass sums the gradients of queries in float32, with the frames padded to a tile."""
+    if shape.frames == 1 or compute.precision != "bf16":
+        return 0
+    heads = config.num_attention_heads[0]
+    sequences = min(shape.height * shape.width * heads, MAX_SEQUENCES)
+    return shape.batch * sequences * _FLASH_TILE * (config.block_out_channels[0] // heads) * torch.float32.itemsize
 
 
 # ----------------------------------------------------------------------------------------------------------------------

@@ -98,7 +98,7 @@ def even_nodes(ranks: int, nodes: int) -> tuple[int, ...]:
 
 # ----------------------------------------------------------------------------------------------------------------------
 
-ASSUMED_MFU = 0.4
+ASSUMED_MFU = 0.3
 LEAST_MICRO_STEP_S = 0.25
 """The host needs about this long to launch a pass of the published network, whatever the batch."""
 MOST_DECODERS = 32

@@ -4,7 +4,7 @@
     python -m tests.benchmarks.trainer.gpu_memory lora        a camera LoRA: encoding, an update under FSDP2, validation
 
 The product's own code runs on tensors that have shapes but no data, and the bytes of all live tensors are added up
-after every large operation. Attention is a fused kernel and group norm copies channels-last input, as on CUDA. Tensors
+after every large operation. Attention is a fused kernel, as on CUDA. Tensors
 that would stay on the host count too. Left out: the CUDA context, kernel workspaces and allocator fragmentation.
 """
 
@@ -85,9 +85,6 @@ def svd_xt(mode: FakeTensorMode) -> VideoModel:
         )
     for part in model.modules():
         part.requires_grad_(False)
-        for layer in part.modules():
-            if isinstance(layer, nn.GroupNorm):
-                layer.register_forward_pre_hook(lambda _, args: (args[0].contiguous(),))
     return model
 
 

@@ -80,9 +80,6 @@ def published_model(without_data: AbstractContextManager[Any]) -> VideoModel:
         autoencoder = KLAutoencoder(AutoencoderKLTemporalDecoder(down_block_types=("DownEncoderBlock2D",) * 4, **VAE))
         text = TransformersTextEncoder(CLIPTextModel(CLIPTextConfig(**TEXT)))
         unet = VideoUNet(UNetConfig.base_text_to_video())
-    for layer in (*unet.modules(), *autoencoder.modules()):
-        if isinstance(layer, nn.GroupNorm):  # as on CUDA
-            layer.register_forward_pre_hook(lambda _, args: (args[0].contiguous(),))
     return VideoModel(published_image_to_video(14), unet, autoencoder, text_encoder=text)
 
 

@@ -141,14 +141,13 @@ def test_a_job_takes_the_frame_rate_into_account(tmp_path: Path) -> None:
 def test_edges_between_bars_get_a_cheaper_search_if_the_export_crops_them(tmp_path: Path) -> None:
     def stored(filters: str, **settings) -> dict:
         (tmp_path / "web.mp4").write_bytes(footage(filters, WEB))
-        (clip,), _ = curated(tmp_path / "web.mp4", mode="exact", motion=True, overlays=True, ocr=False, **settings)
+        (clip,), _ = curated(tmp_path / "web.mp4", mode="exact", motion=True, overlays=True, **settings)
         return clip.row | {"data": clip.data}
 
     barred = f"{SCALED},pad=640:480:0:60"
-    cheap, whole = stored(barred, crop_limit=0.4), stored(barred)
+    cheap, whole = stored(barred, encodes_crops=True), stored(barred)
     assert len(whole["data"]) < len(cheap["data"]) < 1.5 * len(whole["data"])
-    assert stored(barred, crop_limit=0.4, aligns_crops=True)["data"] == whole["data"]
-    assert stored(SCALED, crop_limit=0.4)["data"] == stored(SCALED)["data"]
+    assert stored(SCALED, encodes_crops=True)["data"] == stored(SCALED)["data"]
     source, delivery = lumas(footage(barred, WEB)), plan_delivery(cheap, 0.4)
     assert delivery.is_cropped
     wanted = np.stack([delivery.box.cut(frame, (640, 480)) for frame in source])

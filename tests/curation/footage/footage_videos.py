@@ -28,11 +28,11 @@ def joined(out: Path, *parts: Path) -> Path:
 
 
 def curated(
-    path: Path, *, motion: bool = False, columns: Any = None, **settings: Any
+    path: Path, *, motion: bool = False, overlays: bool = False, columns: Any = None, **settings: Any
 ) -> tuple[list[FinishedClip], dict[str, Any]]:
     """The clips and the source's row, whose seconds add up."""
     chosen = SourceSettings(**{"min_s": 0.2} | settings)
-    *segments, report = InspectingStage(chosen, columns=columns if motion else ()).run(path)
+    *segments, report = InspectingStage(chosen, overlays=overlays, columns=columns if motion else ()).run(path)
     assert isinstance(report, SourceReport)
     row = report.row
     lost = sum(value for name, value in row.items() if name.startswith("lost_"))

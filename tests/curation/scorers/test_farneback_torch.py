@@ -11,9 +11,12 @@ import torch
 
 from curation.scorers.motion.coarse_flow import CoarseMotion, MotionScore
 from curation.scorers.motion.coarse_flow import common_shift as common_shift_opencv
-from curation.scorers.motion.farneback_torch import FarnebackTorchMotion, common_shift, farneback
+from curation.scorers.motion.farneback_torch import CoarseMotionOnDevice, FarnebackTorchMotion, common_shift, farneback
+from curation.scorers.motion.scorer import Motion
+from curation.scoring.scorer import Context
 from tests.curation.scorers.camera_moves import camera_move, shifts, times
 from tests.media import film_frames
+from tests.simulated_cuda import simulated_cuda
 
 
 @functools.cache
@@ -87,3 +90,20 @@ def test_scores_equal_the_cpu_path_on_real_and_moving_film() -> None:
         assert score.score == pytest.approx(expected.score, rel=0.05, abs=0.01)
         assert score.mean_dx == pytest.approx(expected.mean_dx, rel=0.05, abs=0.02)
         assert score.camera == expected.camera
+
+
+def test_the_papers_coarse_flow_has_opencvs_values_on_a_gpu() -> None:
+    still = film_frames("bikes.mp4", 2, step=200)[1]
+    clips = [
+        (film_frames("bigbuckbunny.mp4", 6, step=12), times(6)),
+        (film_frames("bikes.mp4", 6, step=12), times(6)),
+        (camera_move(still, shifts([(20 * i, 0) for i in range(4)])), times(4)),
+    ]
+    scorer = Motion().as_paper()
+    scorer.setup(Context("cuda"))
+    assert isinstance(scorer._motion, CoarseMotionOnDevice)
+    with simulated_cuda() as dtypes:
+        found = scorer._motion.measure(clips)
+    assert torch.float32 in dtypes
+    for numbers, expected in zip(found, CoarseMotion().measure(clips), strict=True):
+        assert numbers == pytest.approx(expected, abs=1e-4)

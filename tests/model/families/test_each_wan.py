@@ -281,7 +281,7 @@ def test_large_frames_are_decoded_in_tiles_and_still_encoded_whole(wan_of, monke
     assert torch.equal(autoencoder.posterior(frames)[0], latents)
 
 
-def test_no_family_trains_with_cudnns_attention(tmp_path, shards, wan, monkeypatch):
+def test_wan_trains_without_cudnns_attention_on_a_device_that_was_not_checked(tmp_path, shards, wan, monkeypatch):
     attend, allowed = torch.nn.functional.scaled_dot_product_attention, []
 
     def attend_and_note(*args, **named):

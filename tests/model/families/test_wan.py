@@ -234,7 +234,7 @@ def test_other_and_incomplete_models_are_refused_by_name(tmp_path, wan, file, ch
     ("stage", "model", "message"),
     [
         ({"frames": 8}, {}, "frames: 8; .* 5 or 9"),
-        ({"task": "image_to_video"}, {}, "only `task: text_to_video`"),
+        ({"task": "image_to_video"}, {}, "only text-to-video; write `task: text_to_video`"),
         ({"expert": "low_noise"}, {}, "this model has one transformer"),
         ({"height": 24}, {}, "multiples of 16"),
         ({}, {"autoencoder": "haar"}, "model.autoencoder: Wan takes"),

@@ -9,10 +9,12 @@ import pytest
 import torch
 from functorch.compile import make_boxed_func
 from torch._dynamo.backends.common import aot_autograd
+from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from model.network.unet import UNetConfig, VideoUNet
 from model.training.launch.failures import CompilerFailed, is_permanent
 from model.training.run import run
+from model.training.step.attention_kernels import WITHOUT_CUDNN
 from tests.model.training.test_training_layout import inexact
 from tests.model.training.test_training_measure import measured
 from tests.model.training.training_configs import FEW, small_run
@@ -88,8 +90,8 @@ def test_measuring_finds_a_wrong_gradient_of_one_bias(tmp_path, shards, compile_
     assert agrees or found["worst_tensor"] == "conv_out.bias"
 
 
-@pytest.mark.parametrize("is_training", [True, False])
-def test_only_sampling_may_use_the_attention_of_cudnn(monkeypatch, is_training):
+@pytest.mark.parametrize("kernels", [WITHOUT_CUDNN, [SDPBackend.CUDNN_ATTENTION, *WITHOUT_CUDNN]])
+def test_cudnn_attends_only_where_the_run_allows_it_and_never_over_frames(monkeypatch, kernels):
     attend, allowed = torch.nn.functional.scaled_dot_product_attention, []
 
     def noting(*args):
@@ -97,6 +99,6 @@ def test_only_sampling_may_use_the_attention_of_cudnn(monkeypatch, is_training):
         return attend(*args)
 
     monkeypatch.setattr(torch.nn.functional, "scaled_dot_product_attention", noting)
-    with torch.set_grad_enabled(is_training):
+    with sdpa_kernel(kernels):
         VideoUNet(UNetConfig.tiny())(torch.ones(1, 2, 8, 8, 8), torch.ones(1), torch.ones(1, 2, 32), torch.ones(1, 3))
-    assert set(allowed) == {False, not is_training}
+    assert set(allowed) == {False, SDPBackend.CUDNN_ATTENTION in kernels}
