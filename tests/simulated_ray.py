@@ -6,6 +6,7 @@ A node may also have faults (`Node.broken`, `Node.slowdown`).
 """
 
 import heapq
+import math
 import queue
 import time
 from collections import Counter, deque
@@ -112,7 +113,7 @@ class _Handle:
 class _Actor:
     def __init__(self, world, options):
         self.world, self.options = world, options
-        self.host, self.gpu, self.card, self.is_dead = None, None, None, False
+        self.host, self.gpus, self.card, self.is_dead = None, [], None, False
         self.open, self.unstarted, self.batches, self.video = [], [], deque(), deque()
 
     def call(self, name, arguments, refs):
@@ -136,7 +137,8 @@ class _Actor:
     def die(self):
         if self.host is not None and not self.is_dead:
             self.host.used_cpus -= self.options["num_cpus"]
-            self.host.held[self.gpu] -= self.options.get("num_gpus", 0)
+            for gpu in self.gpus:
+                self.host.held[gpu] -= min(1, self.options["num_gpus"])
             self.host.actors.remove(self)
             if self.card:
                 self.card.stop(self)
@@ -145,13 +147,13 @@ class _Actor:
             self.open.pop(0).set_exception(RayError("the actor died"))
 
     def describe(self, refs):
-        self.answer(1.0, refs, Reserved(self.host.id, str(self.gpu), self.host.card_gb))
+        self.answer(1.0, refs, Reserved(self.host.id, ",".join(map(str, self.gpus)), self.host.card_gb))
 
     def hold(self, refs):
         pass
 
     def configure(self, refs, devices, *_):
-        self.device = gpu = self.gpu if devices is None else int(devices)
+        self.device = gpu = None if devices is None else int(devices.split(",")[0])
         self.card = self.world.card(self.host, self if gpu is None else gpu)
         self.answer(1.0, refs, self.host.id)
 
@@ -330,11 +332,12 @@ class World:
             nodes = nodes[first:] + nodes[:first]
         cpus, gpus = actor.options["num_cpus"], actor.options.get("num_gpus", 0)
         for node in nodes:
-            free = [gpu for gpu in range(node.gpus) if node.held[gpu] + gpus <= 1 + 1e-9] if gpus else [None]
-            if free and node.used_cpus + cpus <= node.cpus + 1e-9:
-                actor.host, actor.gpu = node, free[0]
+            free = [gpu for gpu in range(node.gpus) if node.held[gpu] + min(1, gpus) <= 1 + 1e-9][: math.ceil(gpus)]
+            if len(free) >= gpus and node.used_cpus + cpus <= node.cpus + 1e-9:
+                actor.host, actor.gpus = node, free
                 node.used_cpus += cpus
-                node.held[actor.gpu] += gpus
+                for gpu in free:
+                    node.held[gpu] += min(1, gpus)
                 node.actors.add(actor)
                 for name, arguments, refs in actor.unstarted:
                     getattr(actor, name)(refs, *arguments)

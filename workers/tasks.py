@@ -2,7 +2,7 @@
 
 The steps after scoring use it (packing, deduplication, shards, trainer folders). Their functions read and write the
 storage themselves and return little, so no media passes through the driver. A task whose worker dies runs again, so a
-function must be safe to repeat. One that raises is tried once more on another node, if there is one. So is one that
+function must be safe to repeat. One that raises is tried again on another node, if there is one. So is one that
 a much slower node holds while other CPUs are idle. An attempt that was given up can write nothing more
 (`curation.storage.attempts`).
 """
@@ -21,6 +21,8 @@ from itertools import chain, islice
 from statistics import median
 from typing import Any, NamedTuple
 
+from curation.cluster import health_record
+from curation.cluster.health import SLOW, Failure, Health
 from curation.fetch.outages import waiting_for_stores
 from curation.machine import cpu_count
 from curation.storage.attempts import TASKS, Attempt, Run, with_claims, writing_as
@@ -70,22 +72,23 @@ class BlockValue[V]:
 # ----------------------------------------------------------------------------------------------------------------------
 
 
+def health_of_tasks(warn: Callable[[str], None] = lambda message: None) -> Health:
+    """Return what judges nodes by the tasks that fail on them."""
+    return Health([health_record.TASKS], False, (), time.monotonic, warn)
+
+
 class Trust(NamedTuple):
     """What a job knows of its cluster's nodes.
 
     Attributes:
         unfit: returns the nodes that must get no task. It raises OSError if that is all of them.
         markers: the files by which a node recognises the dataset.
-        warn: tells the user of a bad node.
-        suspects: returns the nodes that get a task only if no other can take it.
-        set_aside: makes a node a suspect for a while, for this reason. It returns whether that is the first time.
+        health: the job's. Its record's suspects get a task only if no other node can take it.
     """
 
     unfit: Callable[[], Collection[str]] = frozenset
     markers: Sequence[str] = ()
-    warn: Callable[[str], None] = lambda message: None
-    suspects: Callable[[], Collection[str]] = frozenset
-    set_aside: Callable[[str, str], bool] = lambda node, reason: True
+    health: Health | None = None
 
 
 _connect: BlockValue[Callable[[], float | None]] = BlockValue("connect", default=lambda: None)
@@ -95,7 +98,7 @@ _abandoned: ContextVar[threading.Event | None] = ContextVar("abandoned", default
 _SETTLE_S = 1.0
 _SHARE_S = 2.0  # between two looks at the job's share of the cluster
 _MOST_CPUS = 8  # of one task; a larger one would wait long for room on a shared cluster
-_SLOW, _SLOW_S = 4.0, 30.0  # a task is late after so many times the usual time, and so many seconds
+_SLOW_S = 30.0  # no task is late sooner
 _DEATHS = 4  # of the workers of one task, as with Ray's own retries
 _USUAL = 1000  # the last tasks, whose median is the usual time
 _NODES_OF_TASKS = b"clipmill-tasks"  # in Ray's key-value store; Ray itself tells them only through its dashboard
@@ -201,13 +204,14 @@ class _Outcome(NamedTuple):
 
 @dataclass(eq=False)
 class _Task:
-    """One call. `failures` are those of its earlier attempts, and the last of them is final if it has no `result`."""
+    """One call. `failures` are those of its earlier attempts. The last one's `error` is final without a `result`."""
 
     call: tuple[Any, ...]
     attempt: Attempt = field(default_factory=Attempt)
     result: Any = None
     deaths: int = 0
-    failures: tuple[_Outcome, ...] = ()
+    failures: tuple[Failure, ...] = ()
+    error: Exception | None = None
     submitted_at: float = 0.0
     avoided: Collection[str] = ()
     memory_bytes: int = 0
@@ -222,7 +226,7 @@ class _RayTasks:
     def __init__(self, function: Callable[..., Any], number: int | None, memory_bytes: int, trust: Trust) -> None:
         import ray
 
-        self._function, self._trust = function, trust
+        self._function, self._trust, self._health = function, trust, trust.health or health_of_tasks()
         self._memory_bytes = memory_bytes
         self._nodes, unfit = _capacities(), trust.unfit()
         largest = max((size.cpus for node, size in self._nodes.items() if node not in unfit), default=1)
@@ -258,7 +262,7 @@ class _RayTasks:
                         continue
                     ordered.popleft()
                     yield result
-                elif failure := ordered.popleft().failures[-1].error:
+                elif failure := ordered.popleft().error:
                     raise failure
         except RayError as error:
             raise OSError(f"a Ray worker died repeatedly; is memory short? ({str(error).splitlines()[0]})") from error
@@ -288,11 +292,11 @@ class _RayTasks:
         return min(self._memory_bytes, largest)
 
     def _excluded(self, task: _Task) -> set[str]:
-        return {*self._trust.unfit(), *(failure.node for failure in task.failures)}
+        return {*self._trust.unfit(), *(failure.place for failure in task.failures)}
 
     def _submit(self, task: _Task) -> None:
         avoided = self._excluded(task)
-        suspects = {*self._trust.suspects(), *task.moved_from}
+        suspects = {*self._health.record.suspects(), *task.moved_from}
         if self._has_node_beyond(avoided | suspects):
             avoided |= suspects
         task.avoided, task.memory_bytes = avoided, self._memory_request(avoided)
@@ -341,19 +345,19 @@ class _RayTasks:
         if isinstance(outcome.error, Revoked) and self._has_lost_its_run(task):
             self._submit(task)
             return
+        self._health.hosts[outcome.node] = outcome.host
         if outcome.error is None:
-            for failure in task.failures:
-                self._blame(
-                    failure.node, f"{failure.host} gets no tasks for a while; one succeeded elsewhere: {failure.error}"
-                )
+            self._health.succeeded(outcome.node, health_record.TASKS)
+            self._health.blame(task.failures, outcome.node)
             count_elsewhere(outcome.cpu_s)
             self._seconds.append(outcome.seconds)
             self._fastest_s[outcome.node] = min(outcome.seconds, self._fastest_s.get(outcome.node, math.inf))
             task.is_over = True
             return
-        task.failures, task.result, self._nodes = (*task.failures, outcome), None, _capacities()
-        is_confirmed = sum(not isinstance(failure.error, NotShared) for failure in task.failures) > 1
-        if is_confirmed or not self._has_node_beyond(self._excluded(task)):
+        is_certain = isinstance(outcome.error, NotShared)
+        task.failures += (Failure(health_record.TASKS, outcome.node, "", str(outcome.error), is_certain),)
+        task.error, task.result, self._nodes = outcome.error, None, _capacities()
+        if self._health.is_final(task.failures, self._has_node_beyond(self._excluded(task))):
             task.is_over = True
         else:
             self._submit(task)
@@ -374,23 +378,20 @@ class _RayTasks:
         import ray
         from ray.experimental import internal_kv as store
 
-        late_s = _SLOW * median(self._seconds)
+        usual_s = median(self._seconds)
+        late_s = SLOW * usual_s
         for status, task in self._running.items():
-            if task.moved_from or time.monotonic() - task.submitted_at < max(_SLOW_S, late_s):
+            taken_s = time.monotonic() - task.submitted_at
+            if task.moved_from or taken_s < max(_SLOW_S, late_s):
                 continue
             place = store._internal_kv_get(status.task_id().hex(), namespace=_NODES_OF_TASKS) or b""
             node, _, host = place.decode().partition(" ")
             is_slow = node and self._fastest_s.get(node, math.inf) > late_s
-            if is_slow and self._has_node_beyond({node, *self._trust.suspects(), *self._trust.unfit()}):
-                self._blame(
-                    node, f"{host} gets no tasks for a while: it takes over {_SLOW:g} times as long as the others"
-                )
+            if is_slow and self._has_node_beyond({node, *self._health.record.suspects(), *self._trust.unfit()}):
+                self._health.hosts[node] = host
+                self._health.set_aside_as_slow(node, health_record.TASKS, taken_s / usual_s)
                 task.moved_from, task.is_cancelled = (node,), True
                 ray.cancel(status, force=True)
-
-    def _blame(self, node: str, message: str) -> None:
-        if self._trust.set_aside(node, message):
-            self._trust.warn(message)
 
 
 def _share() -> int:

@@ -1,7 +1,7 @@
 """The one record of which nodes a job keeps work off, and why. Its actors, tasks and coordinators all go by it.
 
 It lasts as long as the job. A coordinator is another process, so it has a replica, and exchanges `verdicts` with the
-driver. The rules by which a node comes to be set aside are in `pipelines.job.execution.health` and `workers.tasks`.
+driver. The rules by which a node comes to be set aside are in `curation.cluster.health`.
 """
 
 import threading

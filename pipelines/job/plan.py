@@ -19,7 +19,7 @@ from pipelines.job.rates import PlanError, Rates, with_own_scorers
 from pipelines.job.resources import nodes as cluster
 from pipelines.job.resources.admission import admit
 from pipelines.job.resources.allocate import allocate
-from pipelines.job.resources.demands import Demand, demands_of, footprint_of
+from pipelines.job.resources.demands import Demand, demands_of, footprint_of, scoring_pools
 from pipelines.job.resources.share import Share
 from pipelines.report.costs import DiskUse
 from pipelines.spec import Spec
@@ -220,10 +220,10 @@ def _allocated(
     demands: dict[str, Demand] = {}
     for name, hours in cpu_hours.items():
         demand = replace(asked[name], cost=hours, least=math.ceil(asked[name].least / scale))
-        demand = replace(demand, most=max(1, asked[name].most / scale))
+        demand = replace(demand, most=max(1, asked[name].most / scale), footprint=None)
         if name in gpu_hours:
-            footprint = footprint_of(by_stage(tasks)[name], min(1.0, demand.gpus))
-            demand = replace(demand, footprint=footprint, gpus=0.0, least=1, cost=gpu_hours[name])
+            footprint = footprint_of(by_stage(tasks)[name], min(1.0, scoring_pools(pools)[name].gpus))
+            demand = replace(demand, footprint=footprint, least=1, cost=gpu_hours[name])
         demands[name] = demand
     described = cluster.nodes_of([size] * sampled)
     described = [

@@ -20,7 +20,7 @@ from ray.exceptions import RayError, RayTaskError
 from ray.experimental import internal_kv as store
 from ray.util import placement_group_table
 
-from curation.cluster.health_record import TASKS, Fault, HealthRecord, Scope
+from curation.cluster.health_record import HealthRecord
 from curation.cluster.nodes import Finding, RayNode
 from curation.cluster.view import ask_node, live_nodes, this_node
 from curation.storage.attempts import ACTORS
@@ -29,7 +29,7 @@ from curation.url_secrets import without_secrets
 from pipelines.job.resources.groups import Group, divide
 from pipelines.job.resources.share import Claim, Need, Share
 from workers.node_check import Needs, check_node, code_digest, container_of, input_problem, marked
-from workers.tasks import Trust
+from workers.tasks import Trust, health_of_tasks
 
 ANSWER_S = 120.0
 """That a node has for its check. A mount that hangs never answers."""
@@ -86,7 +86,8 @@ class Membership(ExitStack):
         self._inputs, self._prefix = inputs, prefix
         self._claims, self._lock, self._over = Claims(), threading.RLock(), threading.Event()
         self._claim, self._idle_from = Claim(), time.monotonic() + _ACTIVE_S
-        self.health = HealthRecord()
+        self._task_health = health_of_tasks(self._warn_once)
+        self.health = self._task_health.record
         self._asked_at: dict[str, float] = {}
         self._warned: set[str] = set()
         self._share, self._driver = Share(), this_node()
@@ -125,10 +126,7 @@ class Membership(ExitStack):
 
     def trust(self) -> Trust:
         """Return what tasks need to keep off bad nodes."""
-        return Trust(self.unfit, self._needs.markers, self._warn_once, self.health.suspects, self._set_aside_for_tasks)
-
-    def _set_aside_for_tasks(self, node: str, reason: str) -> bool:
-        return self.health.set_aside(Scope(node, TASKS), Fault.UNRELIABLE, reason)
+        return Trust(self.unfit, self._needs.markers, self._task_health)
 
     def wait_for_checks(self) -> None:
         """Give all nodes time to answer their check, so that work which stays is not all put on the quickest."""

@@ -78,7 +78,7 @@ class HeldGpu:
         working = [actor for actor in self.actors if actor.batches]
         for actor in working:
             seconds = (self.counted_at - before) / len(working)
-            actor.gpu_s += seconds
+            actor.gpu_s += math.ceil(self.fraction) * seconds
             actor.pool.totals.gpu_s += self.fraction * seconds
             self.used_at = self.counted_at
 
@@ -139,8 +139,6 @@ class Actor:
             self.pool.cost.add(self.working_since - before)
             self.pool.node_costs[str(self.node)].add(self.working_since - before)
             self.pool.totals.busy_s += self.working_since - before
-            if self.gpu is None:
-                self.pool.totals.gpu_s += self.pool.stage.pool.gpus * (self.working_since - before)
 
 
 @dataclass(eq=False)
@@ -199,7 +197,7 @@ class ActorPool:
 
     @property
     def is_on_gpus(self) -> bool:
-        return self.stage.pool.footprint is not None
+        return self.stage.uses_gpus
 
     @property
     def placed(self) -> list[Actor]:

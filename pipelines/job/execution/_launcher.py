@@ -12,11 +12,11 @@ import ray
 from ray.exceptions import RayError
 
 from curation.cluster import view
+from curation.cluster.health import Health
 from curation.cluster.health_record import Fault
 from curation.cluster.view import pinned_to
 from curation.storage.attempts import Attempt
 from pipelines.job.execution._actors import Actor, ActorPool, HeldGpu, now
-from pipelines.job.execution.health import Health
 from workers.node_check import MissingWeights
 from workers.on_ray import BatchWorker, CardHolder, Reserved, Worker
 from workers.tasks import avoiding
@@ -54,8 +54,7 @@ class Launcher:
     ) -> None:
         """Start an actor that reserves so many CPUs, on this node or on any that Ray finds."""
         stage = pool.stage
-        options = {"num_cpus": cpus, "num_gpus": 0 if gpu else stage.pool.gpus}
-        options |= avoiding(avoid) if node is None else pinned_to(node)
+        options = {"num_cpus": cpus} | (avoiding(avoid) if node is None else pinned_to(node))
         if stage.takes_batches:
             calls = max(2, stage.batches_held)
             handle = self._batch_worker.options(**options, max_concurrency=calls).remote(stage.prefetch_threads)

@@ -11,10 +11,10 @@ from ray.exceptions import RayError
 
 from curation import watchdog
 from curation.cluster import view
+from curation.cluster.health import Health
 from curation.url_secrets import without_secrets
 from pipelines.job.execution._actors import Actor, ActorPool, now
 from pipelines.job.execution._reconciler import Reconciler
-from pipelines.job.execution.health import Health
 from pipelines.report.usage import MOST_STALLS, STALLED_S, NodeUsage, SizedBy, StageUsage, Stall, Usage
 
 _ID_DIGITS = 6  # of a node's ID, which tells nodes of one host name apart
@@ -93,5 +93,4 @@ def _stage(pool: ActorPool) -> StageUsage:
 
 def _gpus(pool: ActorPool) -> float:
     """A GPU counts for each of its actors in equal parts."""
-    placed = pool.placed
-    return sum(each.gpu.fraction / len(each.gpu.actors) if each.gpu else pool.stage.pool.gpus for each in placed)
+    return sum(each.gpu.fraction / len(each.gpu.actors) for each in pool.placed if each.gpu)

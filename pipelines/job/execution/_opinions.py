@@ -3,15 +3,14 @@
 import math
 from collections.abc import Sequence
 
+from curation.cluster.health import SLOW, Failure, Health
 from pipelines.job.execution._actors import Actor, ActorPool, now
 from pipelines.job.execution._gpu_pool import GpuPool
 from pipelines.job.execution._queue import Block
-from pipelines.job.execution.health import Failure, Health
 
 _ARRIVAL_S = 60.0  # that a stage has to get an actor in another place
 _ALONE_S = 600.0  # for which it then does without second opinions
-_SLOW = 4.0  # times as long as the other nodes take
-_SLOW_AT_FIRST, _SLOW_AT_FIRST_S = 10.0, 60.0  # the same for a node that has finished nothing, since videos differ
+_SLOW_AT_FIRST, _SLOW_AT_FIRST_S = 10.0, 60.0  # `SLOW` for a node that has finished nothing, since videos differ
 _LEAST_ACTORS = 3  # that are all late tell as much as finished segments do
 _LEAST_SEGMENTS = 1.5  # that tell a node's speed. They fade, so this is two
 
@@ -41,8 +40,7 @@ class Opinions:
         """Return whether a stage has, or could get, an actor beyond these places."""
         if _has_actor_beyond(pool, tried):
             return True
-        is_placed_by_ray = pool.stage.pool.gpus > 0 and not pool.is_on_gpus
-        if is_placed_by_ray or now() < pool.alone_until:
+        if now() < pool.alone_until:
             return False
         if pool.is_on_gpus:
             return self._gpus.present() > sum(not self._gpus.problem(place) for place in tried)
@@ -81,13 +79,12 @@ class Opinions:
     def holding_up(self, pool: ActorPool) -> list[Actor]:
         """Return the actors on much slower nodes whose last work idle actors would do sooner, and set them aside."""
         slowness = {node: _slowness(pool, node) for node in {str(actor.node) for actor in pool.actors if actor.batches}}
-        idle = [actor for actor in pool.ready if not actor.batches and _slowness(pool, str(actor.node)) < _SLOW]
-        slow = [actor for actor in pool.actors if actor.batches and slowness[str(actor.node)] >= _SLOW]
+        idle = [actor for actor in pool.ready if not actor.batches and _slowness(pool, str(actor.node)) < SLOW]
+        slow = [actor for actor in pool.actors if actor.batches and slowness[str(actor.node)] >= SLOW]
         found = [actor for actor in slow if actor.batches[0][0].item not in self._hurried][: len(idle)]
         for actor in found:
             self._hurried.add(actor.batches[0][0].item)  # once only: it may be the video that is slow
-            reason = f"took {slowness[str(actor.node)]:.0f} times as long as the others"
-            self._health.set_aside(actor.place, pool.stage.name, reason)
+            self._health.set_aside_as_slow(actor.place, pool.stage.name, slowness[str(actor.node)])
         return found
 
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
+from curation.cluster.health import Failure
 from pipelines.job.execution.executor import BATCH_BYTES
-from pipelines.job.execution.health import Failure
 from workers.wire import Size
 
 _MOST_CALLS = 4  # of the scorer for one batch, where large segments fill no fewer calls well

@@ -9,12 +9,12 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
+from curation.cluster.health import Health
 from curation.plural import plural
 from pipelines.errors import Refused
 from pipelines.job.execution._actors import Actor, ActorPool, now
-from pipelines.job.execution._gpu_pool import GpuPool
+from pipelines.job.execution._gpu_pool import BEHIND_S, GpuPool
 from pipelines.job.execution._launcher import Launcher
-from pipelines.job.execution.health import Health
 from pipelines.job.resources.admission import least_cpus
 from pipelines.job.resources.allocate import Allocation, Slot, allocate
 from pipelines.job.resources.demands import Demand, demand_of, does_not_fit
@@ -25,7 +25,6 @@ IDLE_S = 15.0  # then an actor of a pool with a range ends, and a request for a 
 _LEAVING_S = 45.0  # that a reader has to finish its video when its CPU is another job's, or its node is unfit
 _STARVED_S = 45.0  # then the user is told of a stage without an actor
 _PENDING_S = 20.0  # after which an actor on a full node is taken to have lost its CPUs to another job; it doubles
-_BEHIND_S = 20.0  # for so long after a batch has found no actor, more GPUs are wanted
 _HALF_LIFE_S = 1800.0  # of the measured costs: a corpus changes along its list
 _GPU_HALF_LIFE_S = 300.0  # shorter, since a GPU's cost also falls as its batches fill
 _CLAIM_HALF_LIFE_S = 30.0
@@ -182,7 +181,7 @@ class Reconciler:
 
     def _useful_rate(self, load_s: float) -> float:
         """Return the segments a second beyond which further GPUs gain nothing."""
-        is_behind = any(now() - pool.behind_at < _BEHIND_S for pool in self.gpus.pools.values())
+        is_behind = any(now() - pool.behind_at < BEHIND_S for pool in self.gpus.pools.values())
         if not (is_behind and self.gpus.is_measured):  # before every model is measured, the first would take all GPUs
             return 0.0
         # The rest cannot be done faster than a model loads. Long videos end late, so what has been read stands in for
@@ -268,11 +267,8 @@ class Reconciler:
                 if not any(actor.is_leaving for actor in gpus[gpu].actors):  # their memory is not free yet
                     self._launcher.add(pool, 0.0, node, gpus[gpu])
             elif node is None:
-                # An actor with a GPU reserves no CPU, since readers may hold all of its node's.
-                cpus = 0.0 if demand.gpus else max(demand.cpus, 0.01)
-                self._launcher.add(
-                    pool, cpus, None, avoid=[name for name in nodes if name and stage in nodes[name].unfit]
-                )
+                unfit = [name for name in nodes if name and stage in nodes[name].unfit]
+                self._launcher.add(pool, max(demand.cpus, 0.01), None, avoid=unfit)
             else:
                 free = min(
                     nodes[node].cpus - nodes[node].taken_cpus - reserved[node], self.cpus - sum(reserved.values())
@@ -292,9 +288,9 @@ class Reconciler:
             if not pool.loaded:
                 self._refuse_if_no_node_is_fit(pool)
             if now() - self._staffed_at > _STARVED_S and not any(actor.node for actor in pool.actors):
-                size = pool.stage.pool
-                needs = f"{size.cpus:g} free CPUs and {size.gpus:g} free GPUs"
-                needs = "a free GPU that holds its models" if pool.is_on_gpus else needs
+                needs = f"{pool.stage.pool.cpus:g} free CPUs"
+                if footprint := pool.stage.pool.footprint:
+                    needs = f"{plural(footprint.width, 'free GPU')} for its models"
                 self._warn(f"stage {pool.stage.name} waits for a node with {needs}")
         for name, number in missing.items() if self.gpus.is_settled() else ():
             pool = self._pools[name]
@@ -314,7 +310,7 @@ class Reconciler:
             problems = {place: problem for place in places if (problem := self.gpus.problem(place))}
             is_hopeless = not self.gpus.healthy()
         else:
-            able = [node.id for node in nodes if (node.gpus if stage.pool.gpus else node.cpus)]
+            able = [node.id for node in nodes if node.cpus]
             problems = {node: problem for node in able if (problem := health.problem(node, stage.name))}
             is_hopeless = len(problems) == len(able)
         if problems and is_hopeless:

@@ -135,7 +135,7 @@ class Stage:
     @property
     def uses_gpus(self) -> bool:
         """Whether its workers get GPUs, from the allocator or from Ray."""
-        return self.pool.footprint is not None or self.pool.gpus > 0
+        return self.pool.footprint is not None
 
     @property
     def takes_batches(self) -> bool:

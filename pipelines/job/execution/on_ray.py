@@ -21,6 +21,7 @@ from ray.exceptions import RayError, RayTaskError
 
 from curation import watchdog
 from curation.cluster import view
+from curation.cluster.health import Failure, Health, doubt_about
 from curation.storage.attempts import Run
 from pipelines.job.cluster.membership import Grant
 from pipelines.job.execution._actors import Actor, ActorPool, Cost, able_actors, best_of, has_room, now
@@ -31,7 +32,6 @@ from pipelines.job.execution._opinions import Opinions
 from pipelines.job.execution._queue import Block, Queue, places_for
 from pipelines.job.execution._reconciler import IDLE_S, Reconciler
 from pipelines.job.execution.executor import Event, Outcome, Stage
-from pipelines.job.execution.health import Failure, Health, doubt_about
 from pipelines.job.resources.demands import demand_of
 from pipelines.job.resources.share import Claim, Share
 from pipelines.report.usage import Usage

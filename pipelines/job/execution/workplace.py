@@ -36,7 +36,6 @@ from pipelines.job.resources.demands import (
     Pools,
     asks_server,
     followed_servers,
-    gpus_placed_by_ray,
     memory_gb,
     scoring_pools,
     sized_by_cost,
@@ -83,7 +82,7 @@ class Work:
 
     def stages(self, spec: Spec, pools: Pools, threads: int | None = None) -> list[Stage]:
         """`threads`: of each scoring stage; by default as many as its actors have CPUs."""
-        balanced = sized_by_cost(spec, self.tasks, pools)
+        balanced = sized_by_cost(spec, self.tasks)
         limits = Limits(spec.resources.timeout, spec.resources.memory)
         weights = _weights([task for task in self.tasks if task.in_reader])
         if spec.cuts.detector == "transnetv2" and issubclass(self.reader[0], SourceActor):
@@ -99,7 +98,7 @@ class Work:
         return [*stages, Stage("writer", *self.writer, pools.writer, "writer" in balanced, limits)]
 
     def _scoring(self, spec: Spec, name: str, pool: Pool, threads: int | None) -> Stage:
-        tasks, has_gpu = by_stage(self.tasks)[name], bool(pool.gpus or pool.footprint)
+        tasks, has_gpu = by_stage(self.tasks)[name], pool.footprint is not None
         device = "cuda" if pool.gpus else "auto" if has_gpu else "cpu"
         arguments = (tasks, self.gates, self.crop_limit, device, threads or max(1, int(pool.cpus)))
         stage = Stage(name, ScorerActor, arguments, pool, key=workers_of(spec, tasks)[0], weights=_weights(tasks))
@@ -207,7 +206,7 @@ class Workplace(ExitStack):
         from pipelines.job.execution.on_ray import RayExecutor
 
         stages, cpus = self._stages_on_ray(work), self._most_cpus()
-        cards = largest(total(self._resources()))[1] - gpus_placed_by_ray([each.pool for each in stages])
+        cards = largest(total(self._resources()))[1]
         has_gpus = any(each.pool.footprint for each in stages)
         by_gpus = max(1, int(cards) // LEAST_GPUS) if has_gpus else asked
         if setting == "auto":
@@ -359,4 +358,4 @@ def _has_slow_model(task: Task) -> bool:
 
 
 def _has_gpus(pools: Pools) -> bool:
-    return any(pool.gpus or pool.footprint for pool in scoring_pools(pools).values())
+    return any(pool.footprint for pool in scoring_pools(pools).values())

@@ -14,7 +14,7 @@ from pipelines.job.resources.demands import (
     asked_pools,
     demands_of,
     does_not_fit,
-    gpus_for,
+    gpus_set_for,
     scoring_pools,
     with_pools,
     workers_of,
@@ -34,7 +34,8 @@ def admit(spec: Spec, tasks: Sequence[Task], nodes: Sequence[Node]) -> Pools:
     keys = {stage: workers_of(spec, some)[0] for stage, some in by_stage(tasks).items()}
     _check_gpus({keys[stage]: pool for stage, pool in scoring_pools(pools).items() if pool.gpus}, nodes)
     share = Share(spec.resources.cpus or math.inf)
-    demands = {stage: replace(demand, wanted=0) for stage, demand in demands_of(spec, tasks, pools).items()}
+    every = demands_of(spec, tasks, pools)
+    demands = {stage: replace(demand, wanted=0) for stage, demand in every.items() if not demand.footprint}
     if missing := allocate(share, nodes, demands).missing:
         demand = demands[missing[0]]
         cpus = min(share.cpus, sum(node.cpus for node in nodes))
@@ -49,7 +50,7 @@ def admit(spec: Spec, tasks: Sequence[Task], nodes: Sequence[Node]) -> Pools:
 
 def least_cpus(demands: Mapping[str, Demand]) -> float:
     """Return the CPUs that a job must have to itself in order to run."""
-    own = [demand for demand in demands.values() if not (demand.shares_cpus or demand.gpus or demand.footprint)]
+    own = [demand for demand in demands.values() if not (demand.shares_cpus or demand.footprint)]
     return max(1.0, sum(demand.least * demand.cpus for demand in own))
 
 
@@ -59,15 +60,15 @@ def on_one_gpu(spec: Spec, tasks: Sequence[Task], pools: Pools, memory_gb: float
     demands = {stage: Demand(footprint=pool.footprint) for stage, pool in sized.items() if pool.footprint}
     notes = []
     for stage in allocate(Share(), [Node("", 0, (Gpu("0", memory_gb),))], demands).missing:
-        if footprint := sized[stage].footprint:
+        if (footprint := sized[stage].footprint) and not footprint.gpus:
             notes.append(does_not_fit(stage, workers_of(spec, by_stage(tasks)[stage])[0], footprint))
-        sized[stage] = replace(sized[stage], footprint=None)
+            sized[stage] = replace(sized[stage], footprint=None)
     return with_pools(pools, sized), notes
 
 
 def _check_gpus(pools: Mapping[str, Pool], nodes: Sequence[Node]) -> None:
     """Refuse the GPUs that the spec sets, by their keys in it, if the cluster or its largest node has fewer."""
-    needed, there = gpus_for(list(pools.values())), [len(node.gpus) for node in nodes]
+    needed, there = gpus_set_for(pools.values()), [len(node.gpus) for node in nodes]
     if needed > sum(there):
         named = ", ".join(f"{key} {pool.actors} x {pool.gpus:g}" for key, pool in pools.items())
         raise Refused(

@@ -196,7 +196,7 @@ class _CpuActors:
         # Every stage gets one before any gets a second, and those that can share CPUs come last.
         missing = [stage for *_, stage in sorted(lacking) if not self._require(stage, self._fit_for(stage))]
         for stage, demand in self._demands.items():
-            if demand.beyond and demand.beyond.issuperset(self._actors[stage]) and not demand.gpus:
+            if demand.beyond and demand.beyond.issuperset(self._actors[stage]):
                 self._require(stage, [node for node in self._fit_for(stage) if node.id not in demand.beyond])
         return missing
 
@@ -207,7 +207,7 @@ class _CpuActors:
             demand = self._demands[stage]
             is_bounded = demand.cpus > 0 and not self._overlaps  # by the CPUs that it finds
             is_below = _rate(len(self._actors[stage]), demand.cost) < ceiling * (1 - _ROUNDING)
-            return demand.cost > 0 and not demand.gpus and self._wants_more(stage) and (is_bounded or is_below)
+            return demand.cost > 0 and self._wants_more(stage) and (is_bounded or is_below)
 
         while stage := min(filter(may_grow, self._demands), key=self.rate, default=None):
             if not self._place(stage, self._fit_for(stage), _WORTH_A_MOVE * self.rate(stage), self._overlaps):
@@ -218,12 +218,12 @@ class _CpuActors:
                     pass
 
     def ask_for_nodes(self, cpus: float, ceiling: float) -> None:
-        """Add the actors for which Ray must find a node: on so many CPUs to come, or on GPUs of its choice."""
+        """Add the actors for which Ray must find a node, on so many CPUs to come."""
         cpus -= self._waiting_cpus()
         for stage, demand in reversed(list(self._demands.items())):
             while self._wants_more(stage):
                 is_useful = self.rate(stage, self._waiting[stage]) < ceiling and 0 < demand.cpus <= cpus + _ROUNDING
-                if not (is_useful or (demand.gpus and math.isfinite(demand.most))):
+                if not is_useful:
                     break
                 self._waiting[stage] += 1
                 cpus -= demand.cpus
@@ -233,8 +233,6 @@ class _CpuActors:
         return len(self._actors[stage]) + self._waiting[stage] < min(demand.wanted, demand.most)
 
     def _fit_for(self, stage: str) -> list[Node]:
-        if self._demands[stage].gpus:
-            return []
         return [node for node in self._nodes.values() if node.cpus > 0 and stage not in node.unfit]
 
     def _require(self, stage: str, nodes: Sequence[Node]) -> bool:
@@ -249,18 +247,18 @@ class _CpuActors:
             is_within = own + demand.cpus <= self._share + _ROUNDING
         if able and is_within:
             self._add(stage, str(min(able, key=lambda node: self._cpus[str(node.id)] / node.cpus).id))
-        elif demand.gpus or (is_within and self._waiting_cpus() + demand.cpus <= self._future_cpus > 0):
+        elif is_within and self._waiting_cpus() + demand.cpus <= self._future_cpus > 0:
             self._waiting[stage] += 1
         else:
             return False
         return True
 
     def _own_cpus(self, node: Node) -> float:
-        own = {stage: demand for stage, demand in self._demands.items() if not (demand.shares_cpus or demand.gpus)}
+        own = {stage: demand for stage, demand in self._demands.items() if not demand.shares_cpus}
         return sum(self._counts[Slot(stage, node.id)] * demand.cpus for stage, demand in own.items()) - _ROUNDING
 
     def _waiting_cpus(self) -> float:
-        return sum(self._demands[stage].cpus for stage in self._waiting.elements() if not self._demands[stage].gpus)
+        return sum(self._demands[stage].cpus for stage in self._waiting.elements())
 
     def _place(self, stage: str, nodes: Sequence[Node], above: float | None, ignores_cpus: bool = False) -> bool:
         """Add an actor. If there is no room, end actors of stages whose rate stays above this one; with None, none."""

@@ -1,7 +1,7 @@
 """What each stage of a spec needs: the size of its actors, and how many the spec allows."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 
@@ -24,11 +24,15 @@ class Pool:
     actors: int
     cpus: float
     """Per actor."""
-    gpus: float = 0.0
     between: tuple[int, int] | None = None
     """It grows and shrinks within these numbers."""
     footprint: Footprint | None = None
-    """The allocator places its actors on GPUs, and this is what each takes of one."""
+    """What each of its actors takes of a GPU; None on CPUs."""
+
+    @property
+    def gpus(self) -> float:
+        """Those that the spec gives each actor; 0 for `auto`."""
+        return self.footprint.gpus if self.footprint else 0.0
 
     @property
     def most(self) -> int:
@@ -64,8 +68,8 @@ class Demand:
     """A stage as the allocator sees it.
 
     Attributes:
-        cpus, memory, gpus: of one actor. `gpus` is set only where Ray chooses the GPUs.
-        footprint: what an actor takes of a GPU, where the allocator chooses the GPUs.
+        cpus, memory: of one actor.
+        footprint: what an actor takes of a GPU.
         least, most: the number of actors that the spec allows.
         wanted: the number of actors that it has work for now.
         cost: the seconds of an actor, or with a footprint of a GPU, for one unit of work. It is 0 until it is measured.
@@ -77,7 +81,6 @@ class Demand:
 
     cpus: float = 1.0
     memory: float = 0.0
-    gpus: float = 0.0
     footprint: Footprint | None = None
     least: int = 1
     most: float = math.inf
@@ -94,13 +97,12 @@ def demand_of(stage: str, pool: Pool, is_balanced: bool) -> Demand:
     least, most = (1, math.inf) if is_balanced else pool.between or (pool.actors, pool.actors)
     is_counted = stage in ("source", INSPECT, "text") and least > 1  # they keep their CPUs busy, and models wait
     shares_cpus = (pool.cpus <= 1 and not is_counted) or (stage == "source" and is_balanced)
-    gpus = 0.0 if pool.footprint else pool.gpus
-    return Demand(pool.cpus, 0.0, gpus, pool.footprint, least, most, shares_cpus=shares_cpus)
+    return Demand(pool.cpus, 0.0, pool.footprint, least, most, shares_cpus=shares_cpus)
 
 
 def demands_of(spec: Spec, tasks: Sequence[Task], pools: Pools) -> dict[str, Demand]:
     """Return the demands of all stages, in their order."""
-    balanced, scoring = sized_by_cost(spec, tasks, pools), scoring_pools(pools)
+    balanced, scoring = sized_by_cost(spec, tasks), scoring_pools(pools)
     every = {"source": pools.source, **{stage: scoring[stage] for stage in by_stage(tasks)}, "writer": pools.writer}
     return {stage: demand_of(stage, pool, stage in balanced) for stage, pool in every.items()}
 
@@ -109,35 +111,30 @@ def asked_pools(spec: Spec, tasks: Sequence[Task]) -> Pools:
     """Return the pools as the spec asks for them. `gpus: auto` counts as none: see `with_footprints`."""
     resources = spec.resources
     source = _pool(Workers(cpus=resources.source_cpus, actors=resources.source_actors or "auto"))
-    models = {stage: _pool(workers_of(spec, some)[1]) for stage, some in by_stage(tasks).items()}
+    models = {stage: _pool(workers_of(spec, some)[1], some) for stage, some in by_stage(tasks).items()}
     text = models.pop("text", None)
     return Pools(source, models, text, writer=Pool(1, 0.0))  # a writer mostly waits for the storage
 
 
 def with_footprints(spec: Spec, tasks: Sequence[Task], pools: Pools, gpus: float) -> tuple[Pools, list[str]]:
-    """Give a `footprint` to the pools that the allocator places on so many GPUs. Also returns warnings.
-
-    Ray places those whose `actors` and `gpus` the spec both sets, and those that take several GPUs each.
-    """
+    """Give a `footprint` to the pools with `gpus: auto`, if the others leave some of so many GPUs, and warn."""
     sized, asked = scoring_pools(pools), {stage: workers_of(spec, some) for stage, some in by_stage(tasks).items()}
-    footprints = {stage: footprint_of(some, sized[stage].gpus) for stage, some in by_stage(tasks).items()}
-    for stage, (_, workers) in asked.items():
-        if workers.actors == "auto" and 0 < sized[stage].gpus <= 1:
-            sized[stage] = replace(sized[stage], footprint=footprints[stage])
-    free = max(0.0, gpus - gpus_placed_by_ray(list(sized.values())))
+    footprints = {stage: footprint_of(some, 0.0) for stage, some in by_stage(tasks).items()}
+    free = max(0.0, gpus - sum(pool.most * pool.gpus for pool in sized.values()))
     able = [stage for stage in asked if footprints[stage].memory_gb]
     for stage in able:
         if free and asked[stage][1].gpus == "auto":
             sized[stage] = replace(sized[stage], footprint=footprints[stage])
+    grows = any(sized[stage].footprint and "auto" in (each.gpus, each.actors) for stage, (_, each) in asked.items())
     notes = []
-    if int(free) and able and not any(pool.footprint for pool in sized.values()):
+    if int(free) and able and not grows:
         stage = max(able, key=lambda each: footprints[each].memory_gb)
         key = "actors" if sized[stage].gpus else "gpus"
         notes.append(f"{int(free)} of {plural(gpus, 'GPU')} will be idle; set {asked[stage][0]}.{key} to auto")
     return with_pools(pools, sized), notes
 
 
-def sized_by_cost(spec: Spec, tasks: Sequence[Task], pools: Pools) -> set[str]:
+def sized_by_cost(spec: Spec, tasks: Sequence[Task]) -> set[str]:
     """Return the stages whose number of actors follows their measured cost.
 
     A stage that asks a server is not among them: its actors mostly wait. See `followed_servers`.
@@ -145,9 +142,7 @@ def sized_by_cost(spec: Spec, tasks: Sequence[Task], pools: Pools) -> set[str]:
     found = {
         stage
         for stage, some in by_stage(tasks).items()
-        if workers_of(spec, some)[1].actors == "auto"
-        and (scoring_pools(pools)[stage].footprint or not scoring_pools(pools)[stage].gpus)
-        and not asks_server(some)
+        if workers_of(spec, some)[1].actors == "auto" and not asks_server(some)
     }
     return found | ({"source", "writer"} if spec.resources.source_actors is None else {"writer"})
 
@@ -171,7 +166,7 @@ def asks_server(tasks: Sequence[Task]) -> bool:
 def followed_servers(spec: Spec, tasks: Sequence[Task], pool: Pool) -> int:
     """Return the number of addresses that a stage is to fill; 0 if the spec sets its actors or limits its requests."""
     chat, is_auto = spec.models.chat, workers_of(spec, tasks)[1].actors == "auto"
-    if chat is None or chat.requests != "auto" or not (is_auto and asks_server(tasks)) or pool.gpus or pool.footprint:
+    if chat is None or chat.requests != "auto" or not (is_auto and asks_server(tasks)) or pool.footprint:
         return 0
     return len(chat.urls)
 
@@ -186,22 +181,18 @@ def with_pools(pools: Pools, scoring: Mapping[str, Pool]) -> Pools:
     return replace(pools, models={stage: scoring[stage] for stage in pools.models}, text=scoring.get("text"))
 
 
-def _pool(asked: Workers | TextStage) -> Pool:
+def _pool(asked: Workers | TextStage, tasks: Sequence[Task] = ()) -> Pool:
     actors = 1 if asked.actors == "auto" else asked.actors
     least, most = actors if isinstance(actors, tuple) else (actors, actors)
-    return Pool(least, asked.cpus, 0.0 if asked.gpus == "auto" else asked.gpus, (least, most) if most > least else None)
+    footprint = footprint_of(tasks, asked.gpus) if asked.gpus != "auto" and asked.gpus else None
+    return Pool(least, asked.cpus, (least, most) if most > least else None, footprint)
 
 
-def gpus_placed_by_ray(pools: Sequence[Pool]) -> int:
-    """Return the GPUs of the pools without a footprint, once these have grown."""
-    return gpus_for([replace(pool, actors=pool.most) for pool in pools if pool.footprint is None])
-
-
-def gpus_for(pools: list[Pool]) -> int:
-    """GPUs that these need: an actor's share is of one GPU, so two shares of 0.6 need two."""
+def gpus_for(shares: Iterable[float]) -> int:
+    """GPUs for actors that take so much each. A share is of one GPU, so two shares of 0.6 need two."""
     free: list[float] = []
     whole = 0
-    for share in sorted((pool.gpus for pool in pools for _ in range(pool.actors) if pool.gpus), reverse=True):
+    for share in sorted(shares, reverse=True):
         if share >= 1:
             whole += int(share)
             continue
@@ -211,6 +202,11 @@ def gpus_for(pools: list[Pool]) -> int:
         else:
             free[room] -= share
     return whole + len(free)
+
+
+def gpus_set_for(pools: Iterable[Pool]) -> int:
+    """Return the GPUs that the spec's own numbers need."""
+    return gpus_for(pool.gpus for pool in pools if pool.gpus for _ in range(pool.actors))
 
 
 def memory_gb(tasks: Sequence[Task], card_gb: float = math.inf) -> float:

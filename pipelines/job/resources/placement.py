@@ -22,7 +22,10 @@ _ROUNDING = 1e-9
 
 
 class Card(NamedTuple):
-    """A GPU, or the `fraction` of one that a job has. `speed` is relative to the card that the costs are for."""
+    """What a job has reserved in one piece: a GPU, a `fraction` of one, or for a wide actor several.
+
+    `speed` is relative to the card that the costs are for.
+    """
 
     memory_gb: float = math.inf
     speed: float = 1.0
@@ -35,15 +38,22 @@ class Footprint(NamedTuple):
     Attributes:
         memory_gb: with its full batch. Where a card has less, it halves its batch and takes the whole card.
         least_gb: with the smallest batch.
-        gpus: the fraction of a GPU that the spec gives it, whatever its memory; 0 for `auto`.
+        gpus: the GPUs that the spec gives it, whatever its memory; 0 for `auto`.
     """
 
     memory_gb: float
     least_gb: float
     gpus: float = 0.0
 
+    @property
+    def width(self) -> int:
+        """The GPUs that are reserved together for it."""
+        return max(1, int(self.gpus))
+
     def share_of(self, card: Card) -> float:
         """Above 1 where it does not fit."""
+        if self.width != math.ceil(card.fraction):
+            return math.inf
         if self.gpus:
             return self.gpus / card.fraction
         there_gb = card.memory_gb * card.fraction

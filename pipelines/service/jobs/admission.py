@@ -14,7 +14,7 @@ from pipelines.errors import Refused
 from pipelines.job.cluster.ray_jobs import RayJobs, RayUnreachable
 from pipelines.job.preflight import check_weights, check_weights_allowed
 from pipelines.job.resources.admission import admit, least_cpus
-from pipelines.job.resources.demands import demands_of, gpus_placed_by_ray, scoring_pools, with_footprints
+from pipelines.job.resources.demands import demands_of, gpus_set_for, scoring_pools, with_footprints
 from pipelines.job.resources.nodes import nodes_of
 from pipelines.service.jobs.record import is_job_id
 from pipelines.service.jobs.store import JobError
@@ -103,7 +103,5 @@ def least_needs_of(spec: Spec, ray: RayJobs) -> Needs:
         raise JobError(422, f"spec: {error}") from None
     placed, _ = with_footprints(spec, tasks, pools, sum(len(node.gpus) for node in nodes))
     scoring = list(scoring_pools(placed).values())
-    gpus = gpus_placed_by_ray(scoring)
-    if any(pool.footprint for pool in scoring):
-        gpus += 1  # for the models that the job places by itself, which share GPUs
+    gpus = max(gpus_set_for(scoring), int(any(pool.footprint for pool in scoring)))  # models can share a GPU
     return Needs(least_cpus(demands_of(spec, tasks, pools)), gpus)

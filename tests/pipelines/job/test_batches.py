@@ -24,6 +24,7 @@ from pipelines.job.execution.executor import BATCH_BYTES, Stage, stream
 from pipelines.job.execution.local import LocalExecutor, LocalMeter
 from pipelines.job.execution.on_ray import RayExecutor
 from pipelines.job.resources.demands import Pool
+from pipelines.job.resources.placement import Footprint
 from pipelines.spec import parse_spec
 from tests.chat_server import MODEL, ChatServer, said, serving
 from tests.curation.clip_bytes import mp4
@@ -94,7 +95,7 @@ def test_a_local_process_tells_the_usage_of_its_stages_and_of_its_gpu():
     tasks = [Task(Counting(), Counting.columns, {})]
     stages = [
         Stage("source", Reader, (), Pool(1, 0.5)),
-        Stage("together", ScorerActor, (tasks,), Pool(1, 0.5, gpus=1), batch=4),
+        Stage("together", ScorerActor, (tasks,), Pool(1, 0.5, footprint=Footprint(1, 1, 1)), batch=4),
         Stage("writer", Writer, (), Pool(1, 0.1)),
     ]
     with closing(LocalExecutor(stages, 1)) as executor:

@@ -1,5 +1,6 @@
 """The balancer on GPUs: its placement, and the real executor on a simulated cluster."""
 
+import math
 import re
 from collections import Counter
 from dataclasses import replace
@@ -133,6 +134,29 @@ def test_explicit_numbers_and_a_jobs_share_hold():
         world.run([fixed, other], feed(), 120)
     assert actors(fixed)["slow"] == 2
     assert actors(other)["slow"] >= 5, "what the first job cannot use goes to the second"
+
+
+@pytest.mark.parametrize(("gpus", "between", "number"), [(0.5, None, 2), (1, None, 2), (2, None, 2), (2, (2, 3), 3)])
+def test_actors_get_the_gpus_that_the_spec_sets_also_several_of_one_node(gpus, between, number):
+    given = Pool(2, 1.0, between, Footprint(20, 20, gpus))
+    with simulated([Node(24, 1, 40), Node(0, 3, 40), Node(0, 4, 40)]) as world:
+        executor = world.job(stages_of(MODELS, slow=given))
+        world.run([executor], feed(), 200)
+        assert actors(executor)["slow"] == number
+        assert world.gpus_held <= number * math.ceil(gpus) + 2
+    assert world.stored[-1][0] > 190
+    assert not world.warnings
+
+
+def test_a_job_with_set_numbers_holds_no_further_gpu_and_asks_an_autoscaler_for_all_at_once():
+    stages = stages_of({"slow": MODELS["slow"]}, slow=Pool(3, 1.0, footprint=Footprint(20, 20, 1)))
+    with simulated([Node(8)], {"clipmill_most_gpus": 64}) as world:
+        executor, items = world.job(stages), feed()
+        world.run([executor], items, 10)
+        assert world.gpus_asked_for == 3
+        world.join(Node(0, 8, 40))
+        world.run([executor], items, 40)
+        assert world.gpus_held == actors(executor)["slow"] == 3
 
 
 def test_a_model_that_fits_no_card_runs_on_the_cpus():

@@ -46,7 +46,7 @@ def test_the_balancer_places_every_stage_that_can_use_a_gpu(gpus):
 
 
 def test_explicit_settings_win_and_idle_gpus_are_named():
-    assert placed(1, resources={"flow": {"gpus": 1, "actors": 1}}) == (set(), "")
+    assert placed(1, resources={"flow": {"gpus": 1, "actors": 1}}) == ({"flow"}, "")
     assert placed(1, 80, resources={"flow": {"gpus": 1}})[0] == {"flow"}
     assert placed(1, resources={"flow": {"gpus": 0}})[0] == {"text", "captions", "images"}
     off = {"text": {"implementation": "craft", "gpus": 0}}

@@ -2,8 +2,8 @@
 
 import pytest
 
+from curation.cluster.health import Health
 from curation.cluster.nodes import RayNode
-from pipelines.job.execution.health import Health
 from pipelines.job.resources.groups import Group, divide
 from pipelines.job.resources.share import Claim, Need, Share
 

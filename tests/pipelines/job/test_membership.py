@@ -173,7 +173,8 @@ def test_what_fails_on_one_node_is_done_on_the_other(tmp_path, monkeypatch):
     assert f"(on {socket.gethostname()})" in done.stdout, "the clip that fails everywhere"
     assert "times as long as the others\n6 tasks" in done.stdout, done.stderr
     assert "failed in stage fussy where another succeeded: internal_error: OSError: the disk is failing" in done.stderr
-    assert "for a while; one succeeded elsewhere: the disk is failing\n12 tasks" in done.stdout, done.stderr
+    assert "failed in Ray tasks where another succeeded: the disk is failing" in done.stdout, done.stderr
+    assert "tried again later: fails where others succeed (the disk is failing)\n12 tasks" in done.stdout
     assert "0 later tasks on the bad node" in done.stdout
     assert "Unhandled error" not in done.stderr
     assert "failed attempt" in (tmp_path / "out/report.html").read_text()

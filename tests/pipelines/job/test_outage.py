@@ -5,12 +5,12 @@ import socket
 import pyarrow as pa
 import pytest
 
+from curation.cluster.health import doubt_about
 from curation.source import SourceSettings
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
 from pipelines.errors import JobFailed
 from pipelines.job.execution.executor import Event
-from pipelines.job.execution.health import doubt_about
 from pipelines.job.execution.outage import Outage, while_scores_succeed
 from pipelines.spec.sections import Resources
 from tests.pipelines.job.in_process import in_process

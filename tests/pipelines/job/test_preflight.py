@@ -274,7 +274,8 @@ def test_an_actors_share_is_of_one_gpu() -> None:
     )
     with pytest.raises(Refused, match=r"need 2 \(resources.flow 1 x 0.6, resources.images 3 x 0.25\)"):
         admitted(asked, 8, 1)  # 0.6 + 0.25 on the first, 0.5 on the second
-    assert admitted(asked, 8, 2).models["images"] == Pool(3, 1.0, 0.25)
+    images = admitted(asked, 8, 2).models["images"]
+    assert (images.actors, images.cpus, images.gpus) == (3, 1.0, 0.25)
 
 
 def test_pools_that_grow_start_with_their_minimum() -> None:

@@ -4,16 +4,19 @@ A failure that a node could have caused is tried again in another place: on anot
 If it succeeds there, the first place is blamed. One that is blamed often has its worker restarted, and is then set
 aside for a while. If it fails there too, the failure is the video's.
 
-An executor weighs its own failures. What it concludes goes into the job's `HealthRecord`.
+An executor, and a job's Ray tasks, weigh their own failures by these rules. What they conclude goes into the job's
+`HealthRecord`.
 """
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from curation.cluster.health_record import ALL_STAGES, LOSS_COUNTS_S, UNSTABLE_AT, Fault, HealthRecord, Scope
+from curation.cluster.health_record import ALL_STAGES, LOSS_COUNTS_S, TASKS, UNSTABLE_AT, Fault, HealthRecord, Scope
 from curation.cluster.nodes import Finding, RayNode
 
+SLOW = 4.0
+"""A node that takes so many times as long as the others, and holds up the end, is set aside."""
 _RESTART_AT, _SET_ASIDE_AT = 2.0, 4.0  # blames. A success halves them, so a flaky server gets no node set aside
 _RECENT = 5  # a place is proven if one of its last results was a success
 _MOST_OPINIONS = 5  # from places that are not proven
@@ -173,7 +176,7 @@ class Health:
                 continue
             if (place, stage) not in self._named:
                 self._named.add((place, stage))
-                self._warn(f"{self.name(place)} failed in stage {stage} where another succeeded: {reason}")
+                self._warn(f"{self.name(place)} failed in {_work(stage)} where another succeeded: {reason}")
             self._blames[place, stage] += 1
             if self._blames[place, stage] >= _SET_ASIDE_AT:
                 self._blames[place, stage] = _SET_ASIDE_AT - 1  # when it returns, one more blame is enough
@@ -182,12 +185,19 @@ class Health:
                 restart.add(worker)
         return restart
 
+    def set_aside_as_slow(self, place: str, stage: str, slowness: float) -> None:
+        self.set_aside(place, stage, f"took {slowness:.0f} times as long as the others")
+
     def set_aside(self, place: str, stage: str, reason: str, fault: Fault = Fault.UNRELIABLE) -> None:
         """Keep a stage off a node, or all stages off a GPU, until it is tried again."""
         scope = Scope(place, stage if place == node_of(place) else ALL_STAGES)
         if self.record.set_aside(scope, fault, reason):
-            work = f" for stage {stage}" if scope.work else ""
+            work = f" for {_work(stage)}" if scope.work else ""
             self._warn(f"{self.name(place)} is set aside{work}, and tried again later: {reason}")
+
+
+def _work(stage: str) -> str:
+    return stage if stage == TASKS else f"stage {stage}"
 
 
 def node_of(place: str) -> str:
