@@ -149,6 +149,8 @@ class OutputFormat:
     """Of the clips that are encoded: `source`, `high` or `compact`. It is no reason to encode one."""
     all_sides: bool = False
     """Header crops take all four sides, HEVC and trimmed clips. Else only the right and bottom of whole H.264 clips."""
+    frames: int | None = None
+    """With a `size`: only so many frames, from the start."""
 
 
 CONVERTED_CODEC = "av1"
@@ -261,13 +263,15 @@ class Delivery:
 
     @property
     def frames(self) -> int:
+        if self.format.frames:
+            return self.format.frames
         if self.format.fps:
             return max(1, int(self._footage_s * self.format.fps + 0.49))  # those whose middle lies in the clip
         return (self.distinct or self.span or self.stored).frames
 
     @property
     def duration_s(self) -> float:
-        return self.frames / self.format.fps if self.format.fps else self._footage_s
+        return self.frames / self.rate_fps if self.format.fps or self.format.frames else self._footage_s
 
     @property
     def _footage_s(self) -> float:

@@ -110,7 +110,9 @@ def _opened(data: bytes) -> Iterator[VideoInfo]:
 def _encoded_pieces(info: VideoInfo, delivery: Delivery) -> Iterator[bytes]:
     source = DeliveredFrames(info, delivery, ToFormat(delivery))
     fps = delivery.format.fps
-    pieces = delivery.pieces or (Stretch(0, delivery.frames if fps else source.timing.frames),)
+    pieces = delivery.pieces or (
+        Stretch(0, delivery.frames if fps or delivery.format.frames else source.timing.frames),
+    )
     places = [np.arange(each.start, each.start + each.frames) for each in pieces]
     if fps is None:
         timing, frames = source.timing, source.at(np.concatenate(places))

@@ -105,12 +105,21 @@ def add_version(storage: Storage, folder: str, listing: Listing) -> str:
 
 def totals(shards: list[Entry]) -> dict[str, Any]:
     """Return the keys of index.json that follow from its shards."""
-    return {
+    found = {
         "shardlist": shards,
         "clips": sum(shard["nsamples"] for shard in shards),
         "seconds": round(sum(shard["seconds"] for shard in shards), 6),
         "bytes": sum(shard["filesize"] for shard in shards),
     }
+    buckets: dict[str, dict[str, Any]] = {}
+    for shard in shards:
+        if name := shard.get("bucket"):
+            width, height, frames = map(int, name.split("x"))
+            empty = {"width": width, "height": height, "frames": frames, "clips": 0, "shards": []}
+            bucket = buckets.setdefault(name, empty)
+            bucket["clips"] += shard["nsamples"]
+            bucket["shards"].append(shard["url"])
+    return found | {"buckets": buckets} if buckets else found
 
 
 def with_rows(entry: Entry, chosen: np.ndarray, durations_s: np.ndarray) -> Entry:

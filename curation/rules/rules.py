@@ -97,6 +97,7 @@ class Rule:
     videos: int | None = None  # of `validation_split` alone; it is resolved to a `fraction`, which is saved
     all_duplicates: bool = False  # of `validation_split` alone: `duplicates: all`
     mask: Fraction | None = None  # of `overlays` alone: how much of the image a mask may cover
+    split_by: str | None = None  # of `validation_split` alone: videos with one value of this column share a side
 
     @property
     def has_percentage(self) -> bool:
@@ -109,6 +110,8 @@ class Rule:
             data["fraction"] = write_share(self.fraction)
         if self.videos is not None:
             data["videos"] = self.videos
+        if self.split_by:
+            data["split_by"] = self.split_by
         if self.all_duplicates:
             data["duplicates"] = "all"
         if self.mask is not None:
@@ -171,9 +174,17 @@ class Rules:
         own = {rule.score for rule in self.rules}
         return own | self.among.scores if self.among else own
 
+    def on(self, score: str) -> Rule | None:
+        """Return the rule on this score, if there is one."""
+        return next((rule for rule in self.rules if rule.score == score), None)
+
+    def without(self, *scores: str) -> Rules:
+        """Return the other rules."""
+        return replace(self, rules=tuple(rule for rule in self.rules if rule.score not in scores))
+
     def filters(self) -> Rules:
         """Return the rules without manual choices, balancing and the split."""
-        return replace(self, rules=tuple(rule for rule in self.rules if rule.score not in NO_FILTERS))
+        return self.without(*NO_FILTERS)
 
     def among_for(self, score: str) -> Rules | None:
         """Return the rules that keep the clips among which a percentage of this score is taken; None for all clips.
@@ -277,17 +288,21 @@ def _balance(spec: Any, where: str) -> Rule:
         raise RulesError(f"{where}.{error}") from None
 
 
-def parse_validation(amount: str) -> Rule:
+def parse_validation(amount: str, split_by: str | None = None) -> Rule:
     """Return the split for what a person has typed: `2` is two videos, and `2%` a percentage. Raises RulesError."""
-    return parse_rule(SPLIT, {"videos": int(amount)} if amount.isdecimal() else {"fraction": amount})
+    size = {"videos": int(amount)} if amount.isdecimal() else {"fraction": amount}
+    return parse_rule(SPLIT, size | {"split_by": split_by})
 
 
 def _split(spec: Any, where: str) -> Rule:
-    if not isinstance(spec, Mapping) or spec.keys() - {"on_error", "duplicates"} not in ({"fraction"}, {"videos"}):
+    optional = {"on_error", "duplicates", "split_by"}
+    if not isinstance(spec, Mapping) or spec.keys() - optional not in ({"fraction"}, {"videos"}):
         raise RulesError(f"{where}: expected a mapping such as {{fraction: 5%}} or {{videos: 2}}, got {shown(spec)}")
     if spec.get("duplicates", "all") != "all":
         raise RulesError(f"{where}.duplicates: {shown(spec['duplicates'])}; write all, or leave it out")
-    split = Rule(SPLIT, all_duplicates="duplicates" in spec)
+    if not isinstance(spec.get("split_by"), str | None):
+        raise RulesError(f"{where}.split_by: {shown(spec['split_by'])}; write the name of one column, such as supplier")
+    split = Rule(SPLIT, all_duplicates="duplicates" in spec, split_by=spec.get("split_by"))
     if "videos" in spec:
         if type(spec["videos"]) is not int or spec["videos"] < 1:
             raise RulesError(f"{where}.videos: {shown(spec['videos'])}; write a whole number from 1")
@@ -449,6 +464,14 @@ def _among(data: Any, scores: Iterable[schema.Score]) -> Rules | None:
         return parse_rules(data, scores=scores)
     except RulesError as error:
         raise RulesError(f"{AMONG}: {error}") from None
+
+
+def validation_fraction(decision: Mapping[str, Any]) -> float:
+    """Return the fraction of videos that a decision holds out by their content; 0 if a column decides, or nothing."""
+    split = decision["rules"].get(SPLIT)
+    if split is None or "split_by" in split["rule"]:
+        return 0.0
+    return float(read_share(split["rule"]["fraction"], SPLIT))
 
 
 def is_decision(data: Any) -> bool:

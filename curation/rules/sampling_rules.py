@@ -4,6 +4,7 @@ copies: {keep: best}
 balance: {budget: 10 h, per_source: 20, content: true}
 balance: {by: category, fractions: {people: 40%}}
 validation_split: {fraction: 5%}
+validation_split: {fraction: 5%, split_by: supplier}
 """
 
 import re

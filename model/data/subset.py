@@ -110,9 +110,13 @@ def _open_decision(storage: Storage, name: str) -> _Decision:
 
 def _subset(versions: Versions, listing: Listing, decision: _Decision) -> tuple[Listing, int]:
     """Return the subset's listing, and how many clips are missing. What the export holds out stays held out."""
+    from curation.rules.rules import validation_fraction
+    from curation.rules.sampling_rules import SPLIT
+
     kept, held_out = _kept_clips(versions.storage, decision)
-    fraction = max(_validation_fraction(decision), listing.get(_VALIDATION, {}).get("validation_fraction", 0.0))
-    shards: dict[str, list[Entry]] = {split: [] for split in (SPLITS if fraction else [""])}
+    fraction = max(validation_fraction(decision.record), listing.get(_VALIDATION, {}).get("validation_fraction", 0.0))
+    has_split = SPLIT in decision.record["rules"] or _VALIDATION in listing
+    shards: dict[str, list[Entry]] = {split: [] for split in (SPLITS if has_split else [""])}
     missing = len(kept)
     for split, exported in listing.items():
         with suppress(FileNotFoundError):  # an export of its own would lack these too
@@ -128,17 +132,9 @@ def _subset(versions: Versions, listing: Listing, decision: _Decision) -> tuple[
                 if chosen.any():
                     its_shards.append(with_rows(renamed, chosen, index["duration_s"].to_numpy()))
     subset = {side: totals(its_shards) for side, its_shards in shards.items()}
-    if fraction:
+    if has_split:
         subset[_VALIDATION]["validation_fraction"] = fraction
     return subset, max(0, missing)
-
-
-def _validation_fraction(decision: _Decision) -> float:
-    from curation.rules.rules import read_share
-    from curation.rules.sampling_rules import SPLIT
-
-    split = decision.record["rules"].get(SPLIT)
-    return float(read_share(split["rule"]["fraction"], SPLIT)) if split else 0.0
 
 
 def _indexes(versions: Versions, shards: list[Entry]) -> Iterator[tuple[Entry, pa.Table]]:

@@ -10,13 +10,14 @@ import warnings
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import Any
 
 from curation.plural import plural
 from curation.rules.rules import Rule, Rules, RulesError, write_share
 from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.given_rules import extended, narrowed, start_of
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 
@@ -115,7 +116,7 @@ def _hold_out(
 # ----------------------------------------------------------------------------------------------------------------------
 # Ablation subsets: the paper's way to choose a threshold (appendix E.2.2).
 #
-# For one axis, four nested subsets are made: all clips that have the score, and without the worst 12.5, 25 and 50 %.
+# For one axis, four nested subsets are made: the kept clips with the score, and without the worst 12.5, 25 and 50 %.
 # One model is trained on each with the same recipe and the same number of steps, and people compare the results. So
 # that only the axis differs, clips without the score are in none of the four, not even in the one that drops nothing.
 
@@ -123,11 +124,18 @@ SHARES = (Fraction(0), Fraction(1, 8), Fraction(1, 4), Fraction(1, 2))
 AXES = {"motion": "motion.coarse", "aesthetic": "aesthetic", "similarity": "similarity", "text": "text_area"}
 
 
-def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
-    """Write the four decisions `ablate-AXIS-all`, `-12.5`, `-25` and `-50`. Returns their summaries.
+def ablate(dataset: str | Dataset, axis: str, extends: str | None = None) -> list[dict[str, Any]]:
+    """Save the decisions of `axis_subsets`. Returns their summaries."""
+    catalog = open_catalog(dataset)
+    return [catalog.decide(rules, name) for name, rules in axis_subsets(dataset, axis, extends).items()]
+
+
+def axis_subsets(dataset: str | Dataset, axis: str, extends: str | None = None) -> dict[str, Rules]:
+    """Return the rules of the four decisions `ablate-AXIS-all`, `-12.5`, `-25` and `-50`.
 
     `axis`: a key of AXES, or the name of a numeric score or column. `NAME:high` or `NAME:low` says which end is
     better, and is required where the score does not declare it.
+    `extends`: the decision or preset that they narrow; by default the job's decision.
 
     Raises:
         RulesError: no clip of the dataset has that score.
@@ -150,11 +158,18 @@ def ablate(dataset: str | Dataset, axis: str) -> list[dict[str, Any]]:
     if bad is None:
         raise RulesError(f"axis {axis!r}: say which end of {name} is better: write {asked}:high or {asked}:low")
     frames = score.frames if score.kind == "per_frame" else "any"
-    made = []
+    made = {}
     for share in SHARES:
         rule = Rule(name, **{f"drop_{bad}": share}, frames=frames)  # type: ignore[arg-type]
         label = write_share(share).removesuffix("%") if share else "all"
-        made.append(catalog.decide(Rules((rule,)), f"ablate-{axis.replace(':', '-')}-{label}"))
+        subset = f"ablate-{axis.replace(':', '-')}-{label}"
+        if extends is None:
+            base = start_of(catalog.dataset, scores, subset)
+        else:
+            base = extended(extends, catalog.dataset, scores, warnings.warn, subset)
+        if (earlier := base.on(name)) and (earlier.min, earlier.max) != (None, None):
+            rule = replace(rule, frames=earlier.frames)  # its threshold must judge the same frames as before
+        made[subset] = narrowed(base, Rules((rule,)), scores)
     for warning in mixed_version_warnings(scores, [name], str(catalog.dataset)):
         warnings.warn(warning, stacklevel=2)
     return made

@@ -19,21 +19,36 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
 import pyarrow.compute as pc
 
 from curation.dataset.copies import note_copy
+from curation.dataset.versions import Versions
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
-from curation.rules.rules import write_share
+from curation.rules.rules import Rules, parse_rules, write_share
+from curation.scorers.captions.kinds import CAPTION_ORDER
+from curation.storage.tars import TarWriter
 from curation.stored_records import DamagedRecord, parse_record
-from pipelines.ablation.draws import SHARES, Draw, DrawError, ablate, draw
+from pipelines.ablation.draws import SHARES, Draw, DrawError, ablate, axis_subsets, draw
 from pipelines.ablation.trials import Load, Progress, Start, TrialError, last_word, run_trials
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.catalog.decisions.files import read_decision, read_rows
+from pipelines.catalog.decisions.files import export_name, job_decision, read_decision, read_rows, saved_name
+from pipelines.catalog.decisions.shared_split import with_saved_split
+from pipelines.catalog.queries import clip_columns
+from pipelines.catalog.queries.cache import open_catalog
+from pipelines.catalog.queries.clip_list import places_of
 from pipelines.catalog.rows.corrected_rows import corrected_clips
+from pipelines.catalog.scores.snapshot import Snapshot
+from pipelines.catalog.verdicts.bounds import crop_limit
+from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.records import decided
+from pipelines.catalog.verdicts.split import TRAIN, split_of
+from pipelines.export.shards.update import update
 from pipelines.export.shards.write import export
+from pipelines.selection.clip import Clip
 
 # ----------------------------------------------------------------------------------------------------------------------
 # What a study may conclude from its scores, and what is within the noise.
@@ -111,6 +126,8 @@ SCORES = dict.fromkeys(("fvd", "motion_distance", *FRACTIONS, "frame_distance"),
 """What a trial can measure, and whether more is better. The first one that shows a best subset decides."""
 ONLY_SHOWN = "psnr_db"
 """PSNR rewards a model that does not move, so it neither recommends a subset nor speaks against one."""
+_TIMED_CLIPS = 16
+_SAMPLE_KEYS = ("source_id", "width", "height", "frames", "rate_fps", "duration_s", "motion_coarse", "camera")
 
 
 class StudyError(ValueError):
@@ -131,6 +148,8 @@ class Asked:
     seeds: int = 3
     held_out: int = 64
     clips: int | None = None
+    extends: str | None = None
+    """The decision whose clips the axes narrow; None: the job's."""
 
 
 @dataclass(frozen=True)
@@ -193,13 +212,13 @@ def prepare(asked: Asked, folder: Path, start: Start, say: Callable[[str], None]
             raise StudyError(f"{folder} holds a study that was asked differently ({differ}); choose another --output")
         return there
     dataset = Dataset(asked.dataset)
-    comparisons = [_axis(dataset, axis) for axis in asked.axes]
+    comparisons = [_axis(dataset, axis, asked.extends) for axis in asked.axes]
     if asked.decisions:
         comparisons.append(_decisions(dataset, asked.decisions))
     say("writing the clips")
     places = {}
     for name in dict.fromkeys(decision for each in comparisons for decision in each.shards.values()):
-        if not export(dataset, name)["clips"]:
+        if not _exported_clips(dataset, name):
             raise DatasetError(f"{dataset}: decision {name!r} keeps no clip whose media is there")
         places[name] = os.path.abspath(dataset.storage.url(f"shards/{name}")) if dataset.storage.is_local else (
             dataset.storage.url(f"shards/{name}")
@@ -207,24 +226,14 @@ def prepare(asked: Asked, folder: Path, start: Start, say: Callable[[str], None]
     say("timing a few steps")
     survey = _survey(asked.train, list(places.values()), folder, start)
     note_copy(dataset.storage, folder, "study")  # it gets the held-out clips as files
-    usable = frozenset(survey["usable"])
-    table = corrected_clips(dataset, VIDEO_COLUMNS)
-    film = dict(zip(table["clip_id"].to_pylist(), video_ids(table).to_pylist(), strict=True))
+    usable, film = frozenset(survey["usable"]), _films(dataset)
     laid_out = []
     for each in comparisons:
         subsets = {name: _kept(dataset, decision) & usable for name, decision in each.subsets.items()}
-        try:
-            drawn = draw(
-                subsets, film, seeds=asked.seeds, held_out=asked.held_out, most=asked.clips, batch=survey["batch"]
-            )
-        except DrawError as error:
-            raise StudyError(f"{each.name}: {error}") from None
+        drawn = _drawn(each.name, subsets, film, asked, survey["batch"])
         _lay_out(each, drawn, places, folder)
-        facts: dict[str, Any] = {"size": drawn.size, "held_out": len(drawn.held_out), "films_apart": drawn.films_apart}
-        laid_out.append(Comparison(**asdict(each) | facts))
-    load = Load(survey["steps"], survey["train_s"], max(each.held_out for each in laid_out), survey["video_s"])
-    epochs = survey["samples"] / min(each.size for each in laid_out)
-    made = Study(folder, asked, tuple(laid_out), load, survey["at_once"], epochs, survey["unusable"])
+        laid_out.append(_with_draw(each, drawn))
+    made = _study(folder, asked, laid_out, survey)
     said = asdict(made)
     del said["folder"]
     _write(folder / "study.json", json.dumps({"version": 1, **said}, indent=1) + "\n")
@@ -243,17 +252,113 @@ def _opened(folder: Path) -> Study | None:
         raise StudyError(f"{error}; remove {folder}, or choose another --output") from None
 
 
-def _axis(dataset: Dataset, axis: str) -> Comparison:
-    """The paper's nested subsets of a score. All of their clips are in the shards of the one that drops nothing."""
-    made = [summary["name"] for summary in ablate(dataset, axis)]
+def _axis(dataset: Dataset, axis: str, extends: str | None) -> Comparison:
+    """The paper's nested subsets of a score. All axes share the shards of the decision that they narrow."""
+    made = [summary["name"] for summary in ablate(dataset, axis, extends)]
     names = [write_share(share).removesuffix("%") if share else "all" for share in SHARES]
-    return Comparison(axis.replace(":", "-"), True, dict(zip(names, made, strict=True)), dict.fromkeys(names, made[0]))
+    base = extends or job_decision(dataset)["name"]
+    shards = export_name(dataset, base) if saved_name(dataset, base) else made[0]
+    return Comparison(axis.replace(":", "-"), True, dict(zip(names, made, strict=True)), dict.fromkeys(names, shards))
 
 
 def _decisions(dataset: Dataset, names: Sequence[str]) -> Comparison:
     for name in names:
         read_decision(dataset, name)  # says which there are
-    return Comparison("decisions", False, {name: name for name in names}, {name: name for name in names})
+    shards = {name: export_name(dataset, name) for name in names}
+    return Comparison("decisions", False, {name: name for name in names}, shards)
+
+
+def _exported_clips(dataset: Dataset, name: str) -> int:
+    """Export a decision, or update its shards in the format that they have."""
+    versions = Versions(dataset.storage, name)
+    if versions.newest():
+        update(dataset, name)
+    else:
+        export(dataset, name)
+    return sum(index["clips"] for index in versions.listing().values())
+
+
+def estimate(asked: Asked, folder: Path, start: Start, say: Callable[[str], None] = lambda text: None) -> Study:
+    """Return the study that `prepare` would lay out, and write nothing that stays. Raises as `prepare`.
+
+    The steps are timed on a few clips. All others count as usable.
+    """
+    if _opened(folder) is not None:
+        return prepare(asked, folder, start, say)
+    dataset = Dataset(asked.dataset)
+    scores = open_catalog(dataset).now()
+    compared: dict[str, dict[str, Rules]] = {}
+    for axis in asked.axes:
+        compared[axis.replace(":", "-")] = axis_subsets(dataset, axis, asked.extends)
+    if asked.decisions:
+        records = {name: read_decision(dataset, name) for name in asked.decisions}
+        compared["decisions"] = {name: parse_rules(each, scores=scores.filterable) for name, each in records.items()}
+    kept = {
+        name: {subset: _training_clips(scores, rules, subset) for subset, rules in subsets.items()}
+        for name, subsets in compared.items()
+    }
+    first, rules = next(iter(next(iter(compared.values())).items()))
+    sample = sorted(next(iter(kept.values()))[first])[:_TIMED_CLIPS]
+    if not sample:
+        raise StudyError(f"{dataset}: {first} keeps no clip to train on")
+    say("timing a few steps")
+    beside = next(each for each in folder.absolute().parents if each.exists())  # which a cluster's nodes share too
+    with TemporaryDirectory(prefix=".ablate-", dir=beside) as temporary:
+        _write_sample(scores, rules, sample, Path(temporary) / "sample.tar")
+        survey = _survey(asked.train, [f"{temporary}/sample.tar"], Path(temporary), start)
+    unusable, film = set(sample) - set(survey["usable"]), _films(dataset)
+    comparisons = []
+    for name, subsets in kept.items():
+        each = Comparison(name, name != "decisions", {subset: subset for subset in subsets}, {})
+        usable = {subset: clips - unusable for subset, clips in subsets.items()}
+        comparisons.append(_with_draw(each, _drawn(name, usable, film, asked, survey["batch"])))
+    if unusable:
+        survey["unusable"] += f", among the {len(sample)} clips that were tried"
+    return _study(folder, asked, comparisons, survey)
+
+
+def _training_clips(scores: Snapshot, rules: Rules, name: str) -> frozenset[str]:
+    """Return the ids of the clips that these rules would give a trainer."""
+    bounds = resolve(scores, with_saved_split(scores.dataset, rules, name))
+    found: set[str] = set()
+    for rows in decided(scores, bounds, split=split_of(bound.rule for bound in bounds)):
+        is_used = pc.field("keep") & (pc.field("split") == TRAIN) if "split" in rows.column_names else pc.field("keep")
+        found.update(rows.filter(is_used)["clip_id"].to_pylist())
+    return frozenset(found)
+
+
+def _write_sample(scores: Snapshot, rules: Rules, clip_ids: list[str], path: Path) -> None:
+    """Write these clips as one shard, as they are delivered."""
+    limit = crop_limit(resolve(scores, rules))
+    with path.open("wb") as file, TarWriter(file) as tar:
+        for row in clip_columns.rows(scores, places_of(scores, clip_ids)):
+            clip = Clip(scores.dataset, row, limit)
+            facts = {key: clip[key] for key in _SAMPLE_KEYS} | {key: row[key] for key in CAPTION_ORDER if row.get(key)}
+            tar.add(f"{clip.clip_id}.mp4", clip.read_bytes())
+            tar.add(f"{clip.clip_id}.json", json.dumps(facts).encode())
+            tar.add(f"{clip.clip_id}.txt", (clip.caption or "").encode())
+
+
+def _films(dataset: Dataset) -> dict[str, str]:
+    table = corrected_clips(dataset, VIDEO_COLUMNS)
+    return dict(zip(table["clip_id"].to_pylist(), video_ids(table).to_pylist(), strict=True))
+
+
+def _drawn(name: str, subsets: dict[str, frozenset[str]], film: dict[str, str], asked: Asked, batch: int) -> Draw:
+    try:
+        return draw(subsets, film, seeds=asked.seeds, held_out=asked.held_out, most=asked.clips, batch=batch)
+    except DrawError as error:
+        raise StudyError(f"{name}: {error}") from None
+
+
+def _with_draw(comparison: Comparison, drawn: Draw) -> Comparison:
+    return replace(comparison, size=drawn.size, held_out=len(drawn.held_out), films_apart=drawn.films_apart)
+
+
+def _study(folder: Path, asked: Asked, comparisons: list[Comparison], survey: dict[str, Any]) -> Study:
+    load = Load(survey["steps"], survey["train_s"], max(each.held_out for each in comparisons), survey["video_s"])
+    epochs = survey["samples"] / min(each.size for each in comparisons)
+    return Study(folder, asked, tuple(comparisons), load, survey["at_once"], epochs, survey["unusable"])
 
 
 def _survey(train: str | None, shards: list[str], folder: Path, start: Start) -> dict[str, Any]:

@@ -20,11 +20,21 @@ import pyarrow as pa
 
 from curation.lists.numbers import EXACT_FLOATS
 from curation.plural import plural
+from curation.rules import presets
 from curation.rules.repairs import OVERLAYS, limit_of
 from curation.rules.rules import Rules
 from pipelines.catalog.dataset import Dataset, check_is_dataset
-from pipelines.catalog.decisions.files import check_name, names, read_decision, write_decision
+from pipelines.catalog.decisions.files import (
+    check_name,
+    export_name,
+    job_decision,
+    names,
+    read_decision,
+    saved_name,
+    splits_of,
+)
 from pipelines.catalog.decisions.given_rules import GivenRules, read_rules
+from pipelines.catalog.decisions.shared_split import save_decision, with_saved_split
 from pipelines.catalog.queries import clip_columns
 from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.catalog.queries.clip_list import ClipList, places_of
@@ -56,6 +66,8 @@ _CLIPS_AT_ONCE = 4096  # whole rows, which take about 70 kB each in Python
 
 def open_clips(path: str | Path, decision: str | None = None) -> Clips:
     """Open the dataset at a path or URL: all its clips, or those that a saved decision keeps.
+
+    What is saved or exported from all clips is narrowed to the job's decision, unless `decision` is `none`.
 
     Raises:
         ValueError: there is no such dataset or decision.
@@ -250,12 +262,22 @@ class Clips:
             return self._then(selection.Filter(read_rules(rules, self.dataset, self.catalog.now(), _warn)))
 
     def decision(self, name: str = "default") -> Self:
-        """The clips of this selection that a saved decision keeps."""
+        """The clips of this selection that a saved decision keeps; with `none`, all of them."""
+        if name == presets.NONE and not saved_name(self.dataset, name):
+            return self._then(selection.AllStored())
         return self._then(selection.Decision(name), name)
 
     def split(self, name: str) -> Self:
-        """The `train` or the `validation` clips of a selection or decision that has the rule `validation_split`."""
-        return self._then(selection.Split(name))
+        """The `train` or the `validation` clips of this selection, among those that it would save."""
+        return self._within_job()._then(selection.Split(name))
+
+    def _within_job(self) -> Self:
+        """The same steps on the clips of the job's decision, unless they name a decision themselves."""
+        job = job_decision(self.dataset)["name"]
+        has_start = self._saved or any(isinstance(step, selection.AllStored) for step in self._steps)
+        if has_start or not saved_name(self.dataset, job):
+            return self
+        return type(self)(self.catalog, (selection.Decision(job), *self._steps), job)
 
     def where(self, *conditions: str, source: str = "", verdict: str = "", decision: str | None = None) -> Self:
         """The clips of this selection that satisfy conditions such as `height>=720`, `caption~dog` or `tag=blurry`.
@@ -287,7 +309,7 @@ class Clips:
     # --- decisions ---
 
     def decide(self, rules: GivenRules, name: str = "default", *, seen: Rules | None = None) -> dict[str, Any]:
-        """Apply rules to all clips and save the decision, as `clipmill decide` does. Returns its `record`.
+        """Add rules to those of the job's decision and save them, as `clipmill decide` does. Returns the `record`.
 
         The manual choices of a decision with that name stay.
 
@@ -300,7 +322,8 @@ class Clips:
             raise ValueError("decide applies rules to a whole dataset; for a selection, use .filter(rules).save(name)")
         with following(), self.catalog.lock, transaction(self.dataset):
             scores = self.catalog.now()
-            record = write_decision(self.dataset, scores, read_rules(rules, self.dataset, scores, _warn), name, seen)
+            complete = read_rules(rules, self.dataset, scores, _warn, saved_as=check_name(name))
+            record = save_decision(self.dataset, scores, complete, name, seen, _warn)
         for warning in mixed_version_warnings(scores, record["rules"], str(self.dataset)):
             warnings.warn(warning, stacklevel=2)
         return record
@@ -308,12 +331,18 @@ class Clips:
     def save(self, name: str) -> Self:
         """Save the selection as a decision, replacing the rules of one with that name. Returns the decision's clips.
 
-        That decision's manual choices stay. Clips that a gate stopped are left out, as in every decision. A selection
-        that no single set of rules describes, such as a slice, is saved as a list of clip ids.
+        A selection that names no decision is narrowed to the job's, and gets its crops.
+        The replaced decision's manual choices stay. Clips that a gate stopped are left out, as in every decision.
+        A selection that no single set of rules describes, such as a slice, is saved as a list of clip ids.
         """
         check_name(name)
-        with following(), self.catalog.lock, transaction(self.dataset), self.current() as (snapshot, selected):
-            write_decision(self.dataset, self.catalog.now(), selection.rules_for(snapshot, selected), name)
+        clips = self._within_job()
+        with following(), self.catalog.lock, transaction(self.dataset), clips.current() as (snapshot, selected):
+            if not len(selected.clips) and len(self):
+                advice = 'to start from all stored clips, use clipmill.open(DATASET, "none")'
+                warnings.warn(f"the job's decision keeps none of these clips; {advice}", stacklevel=2)
+            rules = with_saved_split(self.dataset, selection.rules_for(snapshot, selected), name)
+            save_decision(self.dataset, self.catalog.now(), rules, name, say=_warn)
             saved = type(self)(self.catalog).decision(name)
             if selected.clips.is_ascending:
                 return saved
@@ -321,9 +350,10 @@ class Clips:
 
     def as_decision(self) -> Self:
         """These clips as a saved decision, with a `record`. If they are none, `selection-HASH` is saved now."""
-        with self.current() as (snapshot, selected):
+        clips = self._within_job()
+        with clips.current() as (snapshot, selected):
             if selected.record and selected.record["clips"]["kept"] == len(selected.clips):
-                return self
+                return clips
             return self.save(selection.name_for(snapshot, selected))
 
     # --- editing ---
@@ -478,6 +508,8 @@ class Clips:
     def join(self, table: pa.Table | pd.DataFrame | Mapping[str, Any]) -> Self:
         """Store the table's columns in the dataset, matched by its column `clip_id`. Returns this selection.
 
+        A column `caption`, or one of any kind such as `caption_long`, sets the captions.
+
         Raises:
             ValueError: a name is in use, a column is not scalar, or ids repeat or match no clip.
         """
@@ -552,12 +584,17 @@ class Clips:
         if trainer not in TRAINERS:
             raise ValueError(f"no trainer is called {trainer!r}; there are: {', '.join(TRAINERS)}")
         order, target = Order(trainer, job_models=job_models, **options), os.path.expanduser(folder)
-        plan, written = export_for(self.dataset, replace(order, decision=self._decision()), target)
-        absent = len(self) - len(plan.clips) + len(written.left_out) - len(plan.left_out)
+        name = self._decision()
+        record = read_decision(self.dataset, name)
+        sides = [step.name for step in self._steps if isinstance(step, selection.Split)]
+        if sides and splits_of(record):
+            order = replace(order, split=sides[-1])
+        plan, written = export_for(self.dataset, replace(order, decision=name), target)
+        kept = record["clips"]["kept"]
+        absent = kept - len(plan.clips) + len(written.left_out) - len(plan.left_out)
         for note in [
             *plan.notes,
-            *[f"{absent} of {plural(len(self), 'clip is', 'clips are')} left out; see {target}/left-out.csv"]
-            * bool(absent),
+            *[f"{absent} of {plural(kept, 'clip is', 'clips are')} left out; see {target}/left-out.csv"] * bool(absent),
         ]:
             warnings.warn(note, stacklevel=2)
         return target
@@ -570,7 +607,7 @@ class Clips:
         """
         from pipelines.export.shards.write import export  # brings the encoders
 
-        name = self._decision()
+        name = export_name(self.dataset, self._decision())
         index = export(self.dataset, name, shard_bytes=shard_bytes, shard_clips=shard_clips, **options)
         for warning in index.get("warnings", ()):
             warnings.warn(warning, stacklevel=2)

@@ -53,6 +53,7 @@ class Joined:
     unknown: int  # rows whose clip_id the dataset does not have
     cleared: dict[str, int]  # by custom score, the clips whose value was computed from one that is now replaced
     rounded: tuple[str, ...] = ()  # columns of floats that are too large to tell neighbouring ids apart
+    captions: int | None = None  # the clips that got one; None if the table has no captions
 
     def warnings(self) -> list[str]:
         """A line for each score that has to be computed again, and for each column that may have lost digits."""
@@ -163,7 +164,7 @@ class JoinedTable:
         """Create the table `given`, and return its types."""
         batches = filter(len, table.to_reader(_ROWS_AT_ONCE) if isinstance(table, pa.Table) else table)
         first = next(batches, table.schema.empty_table())
-        _check_shape(first, batches)
+        check_shape(first, batches)
         _check_names(self._names, self._schema)
         start = 0  # a user's column may hide DuckDB's own `rowid`, so the rows get numbers of ours
         for batch in chain([first], batches):
@@ -172,7 +173,7 @@ class JoinedTable:
             insert(self._con, "given", rows.append_column("_row", pa.array(start + np.arange(len(rows)))))
             start += len(rows)
         if twice := self._con.execute(_LISTED_TWICE).fetchall():
-            raise _listed_twice(twice[0][0])
+            raise listed_twice(twice[0][0])
         return rows.schema
 
     def _load_clips(self) -> pa.Table:
@@ -262,7 +263,7 @@ def _write_corrected(dataset: Dataset, clips: pa.Table, names: list[str]) -> Non
         write_column_values(dataset, values)
 
 
-def _check_shape(first: pa.Table | pa.RecordBatch, rest: Iterable[pa.RecordBatch] = ()) -> None:
+def check_shape(first: pa.Table | pa.RecordBatch, rest: Iterable[pa.RecordBatch] = ()) -> None:
     if first.num_columns > _MOST_COLUMNS:
         raise DatasetError(f"the table has more than the limit of {_MOST_COLUMNS:,} columns; join those that you need")
     if first.column_names.count("clip_id") != 1 or first.num_columns < 2 or not first.num_rows:
@@ -270,7 +271,7 @@ def _check_shape(first: pa.Table | pa.RecordBatch, rest: Iterable[pa.RecordBatch
         raise DatasetError(f"the table needs rows with clip_id and at least one more column; it has {has}")
 
 
-def _listed_twice(clip_id: str | None) -> DatasetError:
+def listed_twice(clip_id: str | None) -> DatasetError:
     return DatasetError(f"clip_id {clip_id!r} is in the table more than once; keep one row per clip")
 
 

@@ -15,8 +15,8 @@ from curation.rules.repairs import limit_of, masks_overlays
 from curation.rules.rules import parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision, saved_name
-from pipelines.catalog.decisions.given_rules import later_stages
 from pipelines.catalog.decisions.row_updates import saved_rows
+from pipelines.catalog.decisions.tiers import later_stages
 from pipelines.catalog.rows.corrected_rows import corrected_rows_of
 from pipelines.catalog.rows.corrected_values import is_centred_in, mark_field, mark_sides, sides_of
 from pipelines.catalog.rows.journal import OVERLAY, YES, Change, Edits
@@ -78,7 +78,7 @@ def choose_videos(dataset: Dataset, clip_ids: Sequence[str], decision: str, choi
         ids = clips_of_videos(catalog.edits.refresh(), clip_ids)
         _, before = manual_edits.with_manual(rules, dict.fromkeys(ids, choice))  # refuses too many
         fields = {DECISION + name: choice or None}
-        for later in later_stages(dataset, name) if "drop" in (choice, *before.values()) else ():
+        for later in later_stages(dataset, scores, name) if "drop" in (choice, *before.values()) else ():
             fields[DECISION + later] = choice if choice == "drop" else None
         action = f"{choice or 'reset'} in decision {name}"
         return clip_changes.choose_for_videos(dataset, action, ids, fields)

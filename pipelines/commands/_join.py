@@ -15,6 +15,7 @@ from pyarrow import csv
 from pyarrow import json as arrow_json
 
 from curation.lists.files import ListError, check_width
+from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -38,6 +39,8 @@ def command(dataset: str, file: str, columns: str | None, address: str | None) -
 
     FILE is .parquet, .csv, .tsv or .jsonl. Rules, the dashboard and shards then use these columns like any other.
     Joining a column again updates the clips that FILE lists.
+
+    A column `caption`, or one of any kind such as `caption_long`, becomes the clips' caption, as a manual edit does.
     """
     table = _read(file)
     names = [name for name in table.schema.names if not name.startswith("__index_level_")]
@@ -51,7 +54,10 @@ def command(dataset: str, file: str, columns: str | None, address: str | None) -
         table = pa.RecordBatchReader.from_batches(schema, (batch.select(names) for batch in table))
     with in_parts(address):
         done = join(Dataset(dataset), table, _show)
-    click.echo(f"joined {', '.join(done.columns)} to {count(done.matched)} of {counted(done.clips, 'clip')}")
+    if done.captions is not None:
+        click.echo(f"imported captions for {count(done.captions)} of {counted(done.clips, 'clip')}")
+    if done.columns:
+        click.echo(f"joined {', '.join(done.columns)} to {count(done.matched)} of {counted(done.clips, 'clip')}")
     for line in done.warnings():
         click.echo(f"warning: {line}", err=True)
     if done.unknown:
@@ -98,7 +104,7 @@ def _first_line(data: bytes) -> bytes:
 
 def _read_csv(file: str, delimiter: str, data: bytes, as_text: list[str]) -> pa.Table:
     # An id such as 1234e567... must not become a number, nor the country "NA" a null.
-    texts = dict.fromkeys(["clip_id", *as_text], pa.string())
+    texts = dict.fromkeys(["clip_id", CAPTION, *CAPTION_ORDER, *as_text], pa.string())
     types = csv.ConvertOptions(column_types=texts, null_values=[""], strings_can_be_null=True)
     check_width(_first_line(data).count(delimiter.encode()) + 1, file)
     parsing = csv.ParseOptions(delimiter=delimiter, newlines_in_values=True)

@@ -20,7 +20,10 @@ _OPTIONS = (
         help="Spread the budget over clusters of similar clips.",
     ),
     click.option("--balance-by", "by", metavar="COLUMN", help="Keep equally many clips of each value of a column."),
-    click.option("--validation", metavar="AMOUNT", help="Hold out so many videos, such as 2, or a percentage: 5%."),
+    click.option(
+        "--validation", metavar="AMOUNT", help="Hold out so many videos, such as 2, or a percentage, in every decision."
+    ),
+    click.option("--split-by", metavar="COLUMN", help="With --validation: hold out whole values, such as suppliers."),
 )
 
 
@@ -39,8 +42,10 @@ def given(chosen: dict[str, Any]) -> dict[str, Any]:
 def applied(rules: Rules, chosen: dict[str, Any]) -> Rules:
     """The rules with what the options say. Raises RulesError."""
     by_name, asked = {rule.score: rule for rule in rules.rules}, given(chosen)
+    if "split_by" in asked and "validation" not in asked:
+        raise click.UsageError("--split-by needs --validation: how many values to hold out, or a percentage")
     if "validation" in asked:
-        by_name[SPLIT] = parse_validation(asked.pop("validation"))
+        by_name[SPLIT] = parse_validation(asked.pop("validation"), asked.pop("split_by", None))
     if asked:
         saved = by_name[BALANCE].as_data() if BALANCE in by_name else {}
         if asked.get("by", saved.get("by")) != saved.get("by"):
@@ -60,15 +65,19 @@ def lines(summary: dict[str, Any]) -> list[str]:
     if rule := summary["rules"].get(SPLIT):
         for name, side in rule["splits"].items():
             videos = counted(side["sources"], "video")
-            advice = "" if side["clips"] else f"; {_way_to_fill(rule['splits'])}"
+            advice = "" if side["clips"] else f"; {_way_to_fill(rule)}"
             found.append(f"  {name}: {clip_count(side['clips'])} of {videos}, {clock(side['seconds'])}{advice}")
+        if lacking := rule["clips"].get("without_value"):
+            found.append(f"  without a {rule['rule']['split_by']}, so split by their videos: {clip_count(lacking)}")
         if dropped := rule["clips"]["dropped_alone"]:
             found.append(f"  dropped from validation as near-duplicates of training clips: {count(dropped)}")
     return found
 
 
-def _way_to_fill(splits: dict[str, Any]) -> str:
+def _way_to_fill(rule: dict[str, Any]) -> str:
     """Return the advice for a split with an empty side."""
-    if sum(side["sources"] for side in splits.values()) > 1:
+    if column := rule["rule"].get("split_by"):
+        return f"this decision keeps no clip of a {column} on that side"
+    if sum(side["sources"] for side in rule["splits"].values()) > 1:
         return "give --validation a number of videos, such as 1"
     return "a split needs kept clips of two different videos, so add videos or loosen the rules"

@@ -4,6 +4,8 @@ import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from functools import reduce
 from math import ceil
 from pathlib import Path
 from typing import Any
@@ -14,17 +16,20 @@ from curation.cluster.connection import ClusterError, cluster
 from curation.fetch.path_option import LocalPath
 from curation.plural import plural
 from curation.rules.choices import choices_of, with_changes
-from curation.rules.rules import Rules, parse_rules
+from curation.rules.presets import on_top_of
+from curation.rules.rules import parse_rules
 from pipelines.ablation import page
 from pipelines.ablation import study as raters
+from pipelines.ablation.draws import ablate
 from pipelines.ablation.page import FEW_FILMS
-from pipelines.ablation.study import Asked, Outcome, Study, StudyError, prepare, run
+from pipelines.ablation.study import Asked, Outcome, Study, StudyError, estimate, prepare, run
 from pipelines.ablation.trials import Progress, Start, TrialError, is_done, start_here, start_on_ray
 from pipelines.api.clips import clips_of
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import check_name, read_decision
 from pipelines.catalog.words.formatting import clock, count, counted
-from pipelines.commands.decide import ablate_command, as_table, plainly
+from pipelines.commands._on_cluster import in_parts
+from pipelines.commands.decide import as_table, plainly
 from pipelines.commands.film_bar import FilmBar
 from pipelines.job.resources.share import NOTHING, Claim, Need
 
@@ -36,7 +41,10 @@ from pipelines.job.resources.share import NOTHING, Claim, Need
     help="motion, aesthetic, similarity, text, or any numeric score or column; several with commas. "
     "NAME:high or NAME:low says which end is better.",
 )
-@click.option("--decisions", help="Compare decisions instead, e.g. clean,default. Held-out clips come from the first.")
+@click.option(
+    "--extends", metavar="NAME", help="The decision that an axis narrows; none: all stored clips.  [default: the job's]"
+)
+@click.option("--decisions", help="Compare decisions instead, e.g. clean,paper. Held-out clips come from the first.")
 @click.option("--train", type=LocalPath(exists=True, dir_okay=False), help="Train this run file of `clipmill train`.")
 @click.option("--tiny", is_flag=True, help="Train a tiny model, for two CPU cores.")
 @click.option(
@@ -55,12 +63,12 @@ from pipelines.job.resources.share import NOTHING, Claim, Need
     "--raters", "with_raters", is_flag=True, help="Also create a human preference study, and count its votes."
 )
 @click.option("--save", help="Save the recommended filters as a decision of this name.")
-@click.option("--plan", is_flag=True, help="Check data and memory, estimate the time, and stop.")
+@click.option("--plan", is_flag=True, help="Check data and memory, estimate the time, and write nothing.")
 @click.pass_context
 @plainly
 def command(
     context: click.Context, dataset: str, axis: str | None, decisions: str | None, train: str | None, tiny: bool,
-    **options: Any,
+    extends: str | None, **options: Any,
 ) -> None:  # fmt: skip
     """Does a threshold help the model? Train on subsets of DATASET, and compare.
 
@@ -70,7 +78,7 @@ def command(
       clipmill ablate DATASET --axis motion,text --train run.yaml --save mine
       clipmill ablate DATASET --decisions default,paper --train run.yaml
 
-    An axis has four nested subsets: all clips that have the score, and without the worst 12.5, 25 and 50 %. With
+    An axis has four nested subsets: the kept clips with the score, and without the worst 12.5, 25 and 50 %. With
     --train or --tiny a model is trained on equally many clips of each, for every seed. All make videos from the same
     clips, which none has seen, and which every subset would keep. The study's report.html says which threshold to
     take, or that the differences are within the noise.
@@ -91,8 +99,10 @@ def command(
         ]
         if named or given:
             raise click.UsageError("nothing is trained without --train RUN.yaml or --tiny")
-        for each in axes:
-            context.invoke(ablate_command, dataset=dataset, axis=each)
+        with in_parts():
+            for each in axes:
+                for record in ablate(dataset, each, extends):
+                    click.echo(as_table(record).splitlines()[0])
         return
     if options["save"]:
         check_name(options["save"])
@@ -100,7 +110,7 @@ def command(
     asked = Asked(
         Dataset(dataset).storage.url(), axes, named, train and str(Path(train).absolute()),
         train and Path(train).read_text(encoding="utf-8", errors="replace"), options["seeds"], options["held_out"],
-        options["clips"],
+        options["clips"], extends,
     )  # fmt: skip
     try:
         with ExitStack() as open_things:
@@ -109,7 +119,8 @@ def command(
                 open_things.enter_context(cluster(options["address"]))
                 start = start_on_ray(options["gpus"])
                 open_things.enter_context(_fair_share(options["gpus"]))
-            study = prepare(asked, folder, start, lambda text: click.echo(f"{text} ...", err=True))
+            lay_out = estimate if options["plan"] else prepare
+            study = lay_out(asked, folder, start, lambda text: click.echo(f"{text} ...", err=True))
             at_once = len(study.trials()) if start is not start_here else options["jobs"] or study.at_once
             click.echo(_planned(study, at_once))
             if not options["plan"]:
@@ -202,8 +213,7 @@ def _saved(study: Study, outcomes: list[Outcome], name: str) -> str:
     clips = clips_of(study.asked.dataset)
     known = clips.catalog.now().filterable
     saved = [parse_rules(read_decision(clips.dataset, each), scores=known) for each in chosen]
-    rules = {rule.score: rule for each in saved for rule in each.rules}
-    combined = Rules(tuple(rules.values()), any(each.crop for each in saved))
+    combined = replace(reduce(on_top_of, saved), among=saved[0].among)
     for each in saved:  # each may have manual choices
         combined = with_changes(combined, choices_of(each))
     return as_table(clips.decide(combined, name))

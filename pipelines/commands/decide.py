@@ -1,4 +1,4 @@
-"""`clipmill decide`, `export`, `report`, `diff` and `ablate`: what is done with a dataset once it is scored."""
+"""`clipmill decide`, `export`, `report` and `diff`: what is done with a dataset once it is scored."""
 
 import json
 import sys
@@ -21,19 +21,20 @@ from curation.rules import presets
 from curation.rules.rules import EXTENDS, Rules, RulesError, parse_rules
 from curation.rules.sampling_rules import BALANCE, SPLIT
 from curation.storage.store_cache import as_listed
-from pipelines.ablation.draws import ablate
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.diff import diff
 from pipelines.catalog.decisions.files import (
     bounds_of,
     check_name,
+    export_name,
+    job_decision,
     names,
     outdated,
     read_decision,
     saved_name,
-    write_decision,
 )
 from pipelines.catalog.decisions.given_rules import preset_rules, rules_of_data
+from pipelines.catalog.decisions.shared_split import save_decision, with_saved_split
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.scores.trims import recorded_yield_s
 from pipelines.catalog.statistics.filters import recorded_filters
@@ -53,6 +54,7 @@ from pipelines.catalog.words.formatting import (
 )
 from pipelines.catalog.words.formatting import size as file_size
 from pipelines.catalog.words.reasons import reason_words
+from pipelines.changes.delete_decision import delete_decision
 from pipelines.commands import _export_options, _sampling, trainer_folder
 from pipelines.commands._export_options import ExportCommand, only_for_shards
 from pipelines.commands._on_cluster import in_parts, on_address
@@ -107,17 +109,22 @@ def _read_rules(path: str) -> Any:
 @click.option("--rules", "path", type=LocalPath(), metavar="FILE", help="Rules as YAML; see above.")
 @click.option("--preset", help=f"Ready-made rules: {', '.join(presets.names())}. --rules adds to them.")
 @click.option("--name", help="What to call the decision [default: the preset's name, or 'default'].")
+@click.option("--delete", metavar="NAME", help="Only delete this decision, and its shards unless somebody holds them.")
 @_sampling.options
 @on_address
 @plainly
 def decide_command(
-    dataset: str, path: str | None, preset: str | None, name: str | None, address: str | None = None, **sampling: Any
-) -> None:
+    dataset: str, path: str | None, preset: str | None, name: str | None, delete: str | None = None,
+    address: str | None = None, **sampling: Any,
+) -> None:  # fmt: skip
     """Choose which clips of DATASET are kept. No frame is decoded; decide as often as you like.
+
+    Every decision builds on the job's, and has the dataset's validation split. `--preset none`, or `extends: none`,
+    starts from all stored clips.
 
     \b
     A rules file:
-        extends: clean        # optional: start from this decision, or else preset
+        extends: finetune     # optional: start from this decision, or else preset
         rules:
           motion.coarse: {drop_lowest: 25%}
           text_area: {max: 0.07, frames: any}
@@ -141,27 +148,34 @@ def decide_command(
     --budget, --per-source, --balance-content and --validation set the rules `balance` and `validation_split`. Without
     --rules and --preset, they change the decision --name and keep its other rules.
     """
-    if path is None and preset is None and not _sampling.given(sampling):
+    has_rules = path is not None or preset is not None
+    if delete is not None:
+        if has_rules or name or _sampling.given(sampling):
+            raise click.UsageError("--delete takes no other option")
+        click.echo(delete_decision(Dataset(dataset), delete))
+        return
+    if not has_rules and not _sampling.given(sampling):
         raise click.UsageError("give --rules FILE, --preset NAME or both")
-    name = check_name(name or preset or "default")
     catalog = open_catalog(dataset)
     where = catalog.dataset
+    name = check_name(name or preset or job_decision(where)["name"])
     with in_parts(address), catalog.lock, transaction(where):  # the rules may start from the saved ones
         scores = catalog.now()
         if not scores.clips:
             raise DatasetError(f"{dataset} holds no clips, so there is nothing to decide")
-        base = None if preset is None else preset_rules(preset, scores, click.echo, where)
-        if path is not None:
-            data = _read_rules(path)
-            rules = rules_of_data(data, where, scores, click.echo, base)
-            if not (isinstance(data, dict) and data.get(EXTENDS) == name):
+        if has_rules or not saved_name(where, name):
+            base = None if preset is None else preset_rules(preset, scores, click.echo, where, name)
+            data = {} if path is None else _read_rules(path)
+            if base is not None and path is None:
+                rules = with_saved_split(where, base, name)
+            else:
+                rules = rules_of_data(data, where, scores, click.echo, base, name)
+            if path is not None and not (isinstance(data, dict) and data.get(EXTENDS) == name):
                 _warn_of_lost_rules(where, name, _sampling.applied(rules, sampling))
-        elif base is not None:
-            rules = base
         else:
-            saved = read_decision(where, name) if saved_name(where, name) else None
-            rules = parse_rules(saved, scores=scores.filterable)
-        record = write_decision(where, scores, _sampling.applied(rules, sampling), name)
+            name = saved_name(where, name) or name
+            rules = parse_rules(read_decision(where, name), scores=scores.filterable)
+        record = save_decision(where, scores, _sampling.applied(rules, sampling), name, say=click.echo)
     click.echo(as_table(record, scores.known))
     for warning in mixed_version_warnings(scores, record["rules"], str(where)):
         click.echo(f"warning: {warning}", err=True)
@@ -272,6 +286,12 @@ def _warn_if_outdated(dataset: Dataset, name: str) -> None:
     help="h264: re-encode clips of other codecs. auto: only AV1, which many loaders cannot read. stored: none.  "
     "[default: as in the existing shards, else auto]",
 )
+@click.option(
+    "--buckets/--no-buckets",
+    default=None,
+    help="Give the clips of each shard one size and one length. It re-encodes them; --size limits their area.  "
+    "[default: as in the existing shards, else off]",
+)
 @click.option("--fps", type=int, help="Resample every clip in the shards to this frame rate.")
 @click.option(
     "--header-crop/--no-header-crop",
@@ -305,7 +325,7 @@ def export_command(
     dataset: str, name: str, shard_size: str, shard_clips: int, verify: bool, layout: str = "auto",
     address: str | None = None, codec: str | None = None, fps: int | None = None, header_crop: bool | None = None,
     quality: str | None = None, versions: bool = False, keep: str | None = None, release: str | None = None,
-    check: bool = False, update: bool = False, **for_trainer: Any,
+    check: bool = False, update: bool = False, buckets: bool | None = None, **for_trainer: Any,
 ) -> None:  # fmt: skip
     """Write the WebDataset shards of a decision to DATASET/shards/NAME. Clips are copied, unless they are rotated,
     anamorphic, HDR or AV1, `crop: auto` repairs them, or --codec, --size or --fps asks for one format.
@@ -321,6 +341,7 @@ def export_command(
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--shard-size") from None
     where = Dataset(dataset)
+    name = export_name(where, name)
     if check or update:
         _export_options.check_or_update(where, name, address, writes=update)
         if saved_name(where, name):
@@ -351,6 +372,8 @@ def export_command(
             size=trainer_folder.parse_size(for_trainer.get("size")),
             fps=fps,
             even_motion=for_trainer.get("even_motion", False),
+            buckets=buckets,
+            lengths=trainer_folder.parse_lengths(for_trainer.get("frames")),
             header_crop=header_crop,
             quality=quality,
             columns=for_trainer.get("columns"),
@@ -365,6 +388,8 @@ def export_command(
     )
     for split, part in made.get("splits", {}).items():
         click.echo(f"  {split}/: {counted(part['clips'], 'clip')}, {clock(part['seconds'])}")
+    if "buckets" in made:
+        click.echo(_bucket_lines(made, recorded_yield_s(read_decision(where, name))))
     for warning in made.get("warnings", ()):
         click.echo(f"warning: {warning}", err=True)
     if not made["clips"] and not made["errors"]:
@@ -374,6 +399,16 @@ def export_command(
         click.echo(f"{counted(made['errors'], 'clip')} could not be exported: see {listed}", err=True)
     if made["errors"] or made.get("damaged_holds"):
         sys.exit(1)
+
+
+def _bucket_lines(index: dict[str, Any], whole_s: float) -> str:
+    largest = sorted(index["buckets"].items(), key=lambda each: -each[1]["clips"])
+    listed = some_of([f"{name} ({count(bucket['clips'])})" for name, bucket in largest])
+    lines = [f"  {counted(len(largest), 'bucket')}, as WIDTHxHEIGHTxFRAMES (clips): {listed}"]
+    if not index["errors"]:
+        cut_s = max(0.0, whole_s - index["seconds"])
+        lines.append(f"  the lengths cut {clock(cut_s)} of {clock(whole_s)} off the clips' ends; --frames sets others")
+    return "\n".join(lines)
 
 
 def _taken_decision(dataset: Dataset, name: str) -> str:
@@ -426,18 +461,3 @@ def diff_command(names: tuple[str, ...], as_json: bool) -> None:
     left = found["only_first"] + found["only_second"] - len(found["clips"])
     if left > 0:
         click.echo(f"  and {count(left)} more (--json lists them all)")
-
-
-@click.command("ablate")
-@click.argument("dataset")
-@click.option("--axis", required=True, help="motion, aesthetic, similarity, text, or the name of a score.")
-@plainly
-def ablate_command(dataset: str, axis: str) -> None:
-    """Write four nested decisions for one axis: all, and without the worst 12.5, 25 and 50 %.
-
-    Train one model on each with the same number of steps, as the paper does to choose its thresholds.
-    """
-    with in_parts():
-        made = ablate(dataset, axis)
-    for summary in made:
-        click.echo(as_table(summary).splitlines()[0])

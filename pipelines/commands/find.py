@@ -69,7 +69,8 @@ def command(
         clipmill find out --like holiday.jpg -n 500 --save beaches
         clipmill export out --decision beaches
 
-    What --save keeps can be part of any rules, too: `found: {in: [beaches]}`.
+    --save keeps the matches that the job's decision keeps. All of them can be part of any rules:
+    `found: {in: [beaches]}`.
     """
     if min_similarity is not None and min_probability is not None:
         raise click.UsageError("give either --min-probability or --min-similarity")
@@ -112,7 +113,7 @@ def command(
         if not count:
             raise DatasetError(f"no clip reaches the cut-off, so {name} was not saved; lower it with {option}")
         rules = save_set(opened.dataset, name, [row["clip_id"] for row in rows[:count]], matches.likeness)
-        click.echo(as_table(opened.decide(rules, name)), err=as_json)
+        click.echo(as_table(opened.decide(rules.as_short_data(), name)), err=as_json)
 
 
 def _line(clip: dict[str, Any]) -> str:

@@ -4,6 +4,7 @@ import shlex
 
 from curation.storage.store_cache import as_listed
 from pipelines.catalog.decisions.files import write_decision
+from pipelines.catalog.decisions.shared_split import save_decision
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.statistics.mixed_versions import mixed_version_warnings
 from pipelines.catalog.tables.files import is_written_by_job
@@ -75,7 +76,7 @@ def decide(job: Job) -> None:
             with transaction(dataset):  # a person may be saving filters just now
                 changes = SavedChanges(spec, dataset, scores, gaps)
                 changed = job_rules(fitted, scores, changes.applied_to(fitted.decision.rules))
-                record = write_decision(dataset, scores, changed, name)
+                record = save_decision(dataset, scores, changed, name, say=progress.warnings.append)
                 progress.warn(changes.remember(record))
         else:
             gaps = Gaps()

@@ -15,7 +15,7 @@ from curation.plural import plural
 from curation.rules import presets
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG, EXTENDS, RulesError, parse_rules
-from curation.rules.sampling_rules import COPIES
+from curation.rules.sampling_rules import COPIES, SPLIT
 from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import Dataset, DatasetError
@@ -161,6 +161,7 @@ class SavedChanges:
         self._before: dict[str, Any] = {}
         self._kept: dict[str, Any] = {}  # None stands for a filter that was removed
         self._overruled: dict[str, Any] = {}
+        self._split: dict[str, Any] = {}  # as it was resolved: counting videos again would move some
         self._kept_clips: int | None = None  # before a newer preset is adopted
         last, now = read_job_filters(dataset.storage), saved_rules(dataset, self._name)
         if now is None:
@@ -178,6 +179,8 @@ class SavedChanges:
             return
         if last.saved is None and not scores.clips:
             return  # a decision on no clip has lost the rules on scores that nothing had
+        if SPLIT in now and self._asked.get(SPLIT) == last.asked.get(SPLIT):
+            self._split = {SPLIT: now[SPLIT]}
         for name in now | self._before:
             if now.get(name) != self._before.get(name):
                 keys = ("crop", name) if name == "crop_loss" else (name,)  # `crop` brings that rule
@@ -186,7 +189,7 @@ class SavedChanges:
 
     def applied_to(self, rules: Mapping[str, Any]) -> dict[str, Any]:
         """Return the job's rules with these changes."""
-        return {name: rule for name, rule in {**rules, **self._kept}.items() if rule is not None}
+        return {name: rule for name, rule in {**rules, **self._split, **self._kept}.items() if rule is not None}
 
     def remember(self, record: Mapping[str, Any]) -> list[str]:
         """Note the job's own part of the decision that it has just saved. Returns what the user should know."""

@@ -12,8 +12,9 @@ from typing import Any, ClassVar, NamedTuple, Protocol
 import numpy as np
 import pyarrow as pa
 
-from curation.dataset.schema import FOUND
+from curation.dataset.schema import BY_HAND, FOUND
 from curation.rules.choices import choices_of, with_changes
+from curation.rules.presets import stricter
 from curation.rules.repairs import limit_of
 from curation.rules.rules import Rule, Rules, parse_rules
 from curation.rules.sampling_rules import SPLIT
@@ -22,13 +23,13 @@ from pipelines.catalog.queries import clip_columns
 from pipelines.catalog.queries.clip_list import ClipList, SortKey
 from pipelines.catalog.queries.saved_verdicts import kept_clips
 from pipelines.catalog.scores.by_part import clips_where, select_clips
-from pipelines.catalog.scores.clip_ids import places_of_ids
+from pipelines.catalog.scores.clip_ids import places_of_ids, with_ids
 from pipelines.catalog.scores.part_scores import PartScores
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.bounds import crop_limit
 from pipelines.catalog.verdicts.decide import resolve
 from pipelines.catalog.verdicts.outcome import judge
-from pipelines.catalog.verdicts.split import SPLITS, VALIDATION, held_out
+from pipelines.catalog.verdicts.split import SPLITS, VALIDATION, held_out, split_of
 from pipelines.choices.writes import write_set
 from pipelines.search.find import finder_of
 from pipelines.selection import listing
@@ -93,7 +94,11 @@ class Filter:
         clips = clips.among(judge(snapshot, bounds).kept)
         fixed = [replace(b.rule, min=b.low, max=b.high, drop_lowest=None, drop_highest=None) for b in bounds]
         added = ([bound.rule for bound in bounds] if within is None else fixed)[: len(self.rules.rules)]
-        merged = {rule.score: rule for rule in (*before.rules.rules, *added)}
+        merged = {rule.score: rule for rule in before.rules.rules}
+        for rule in added:
+            earlier = merged.get(rule.score)
+            is_number = earlier and (earlier.min, earlier.max) != (None, None)
+            merged[rule.score] = stricter(earlier, rule) if earlier and is_number else rule
         among = self.rules.among if within is None else before.rules.among
         return Selected(clips, Rules(tuple(merged.values()), before.rules.crop or self.rules.crop, among))
 
@@ -122,6 +127,16 @@ class Decision:
 
 
 @dataclass(frozen=True)
+class AllStored:
+    """The same clips. It says that they are not to be narrowed to the job's decision when they are saved."""
+
+    reads: ClassVar[tuple[str, ...]] = ()
+
+    def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
+        return before
+
+
+@dataclass(frozen=True)
 class Split:
     """The `train` or the `validation` clips."""
 
@@ -129,15 +144,14 @@ class Split:
     reads: ClassVar[tuple[str, ...]] = ()
 
     def apply(self, snapshot: Snapshot, before: Selected) -> Selected:
-        rules = before.rules
-        fraction = next((rule.fraction for rule in rules.rules if rule.fraction is not None), None)
+        split = split_of(before.rules.rules)
         if self.name not in SPLITS:
             raise ValueError(f"no split is called {self.name!r}; there are: {', '.join(SPLITS)}")
-        if fraction is None:
+        if split is None:
             raise ValueError('no splits here; add them with .filter({"validation_split": {"fraction": "5%"}})')
-        others = replace(rules, rules=tuple(rule for rule in rules.rules if rule.score != SPLIT))
-        validation = clips_where(snapshot, held_out, fraction, step="splitting")
-        return Selected(before.clips.among(validation if self.name == VALIDATION else ~validation), others)
+        validation = clips_where(snapshot, held_out, split, step="splitting")
+        clips = before.clips.among(validation if self.name == VALIDATION else ~validation)
+        return Selected(clips, before.rules.without(SPLIT))
 
 
 @dataclass(frozen=True)
@@ -207,6 +221,11 @@ def _places(scores: Snapshot, clip_ids: pa.ChunkedArray) -> np.ndarray:
 def rules_for(snapshot: Snapshot, selected: Selected) -> Rules:
     """Rules that keep exactly these clips: their own if those do, else one on a set of ids, which is written now."""
     scores, rules, wanted = snapshot, selected.rules, selected.clips.clips
+    if choices := choices_of(rules):  # a later step may have filtered out a manual keep
+        places = (with_ids(scores, list(choices)) & wanted).places()
+        there = set(scores.take_rows(places, ["clip_id"])["clip_id"].to_pylist())
+        choices = {key: choice for key, choice in choices.items() if choice != "keep" or key in there}
+        rules = with_changes(rules.without(BY_HAND.name), choices)
     passing = judge(scores, resolve(scores, rules)).kept
     gated = select_clips(scores, _is_gated, step="finding gated clips")
     if wanted and passing.is_same(wanted - (gated - passing)):
@@ -214,7 +233,6 @@ def rules_for(snapshot: Snapshot, selected: Selected) -> Rules:
     ids, name = _sorted_ids(snapshot, selected), name_for(snapshot, selected)
     write_set(snapshot.dataset, name, ids, [1.0] * len(ids))
     others = [rule for rule in rules.rules if rule.score in ("crop_loss", SPLIT)]
-    choices = choices_of(rules)
     kept = {clip_id: "keep" for clip_id in ids if choices.get(clip_id) == "keep"}
     return with_changes(Rules((Rule(FOUND.name, labels=(name,)), *others), rules.crop), kept)
 

@@ -24,13 +24,9 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.missing_captions import caption_command, missing_captions_note
 from pipelines.catalog.queries import clip_columns
 from pipelines.catalog.rows.corrected_values import delivered_columns
+from pipelines.export import sizes
 from pipelines.export.kept import secrets_warning
-from pipelines.trainers import sizes
-from pipelines.trainers._masks import Still, name_part, still_mask
-from pipelines.trainers._template import Piece, Template
-from pipelines.trainers.captions import Captioner
-from pipelines.trainers.kept import Kept, open_kept
-from pipelines.trainers.lengths import (
+from pipelines.export.lengths import (
     MOST,
     Lengths,
     Speech,
@@ -41,8 +37,12 @@ from pipelines.trainers.lengths import (
     placed,
     with_lengths_for_speech,
 )
+from pipelines.export.sizes import Shape, Size, Sizing, size_notes
+from pipelines.trainers._masks import Still, name_part, still_mask
+from pipelines.trainers._template import Piece, Template
+from pipelines.trainers.captions import Captioner
+from pipelines.trainers.kept import Kept, open_kept
 from pipelines.trainers.option_error import OptionError
-from pipelines.trainers.sizes import Shape, Size, Sizing, size_notes
 from pipelines.trainers.target import AS_CUT, Bucket, Model
 
 _COLUMNS = (

@@ -20,6 +20,8 @@ from pipelines.catalog.migrations.outside import FIXED, WITHOUT_TEMPLATE
 from pipelines.catalog.outputs import RemovalWatch, despite_removals
 from pipelines.catalog.transaction import open_for_reading
 from pipelines.catalog.verdicts.split import TRAIN
+from pipelines.export.lengths import Lengths
+from pipelines.export.sizes import Size, Sizing
 from pipelines.trainers._destination import Destination
 from pipelines.trainers._folder_edits import LEAVING, leave_out_deleted
 from pipelines.trainers._input_columns import chosen_columns
@@ -29,10 +31,8 @@ from pipelines.trainers._piece_captions import roles_for
 from pipelines.trainers._template import OF_MODEL, Template
 from pipelines.trainers.captions import captioner, generated_kind
 from pipelines.trainers.formats.all import TRAINERS
-from pipelines.trainers.lengths import Lengths
 from pipelines.trainers.option_error import OptionError
 from pipelines.trainers.plan import ExportPlan, Fixed, FixedFile, NothingKept, plan
-from pipelines.trainers.sizes import Size, Sizing
 from pipelines.trainers.target import MODELS, Model, Trainer
 from pipelines.trainers.write import Record, Written, open_folder, write
 

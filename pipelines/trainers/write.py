@@ -37,6 +37,7 @@ from pipelines.catalog.outputs import RemovalWatch
 from pipelines.catalog.tables.media import stored_media
 from pipelines.catalog.words.spreadsheet import cells
 from pipelines.export.limits import rendering_limits
+from pipelines.export.sizes import Sizing
 from pipelines.trainers._caches import cached_stem, is_latents, listings, unnamed_caches, written_files
 from pipelines.trainers._destination import Destination
 from pipelines.trainers._folder_edits import (
@@ -55,7 +56,6 @@ from pipelines.trainers._masks import mask_name, write_masks
 from pipelines.trainers._owners import Owner, clip_id_of
 from pipelines.trainers._piece_captions import PieceCaptions
 from pipelines.trainers.plan import ExportPlan, LeftOut, Planned
-from pipelines.trainers.sizes import Sizing
 from pipelines.trainers.target import Bucket, Trainer
 from workers.rendering import rendered
 from workers.tasks import each, threads

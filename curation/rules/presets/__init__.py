@@ -15,6 +15,8 @@ TIERS = {"clean": "pretraining", "finetune": "fine-tuning"}
 """The presets of the two tiers, and what each is for."""
 LATER_STAGES = ("paper", "finetune")
 """The presets of stages II and III. They add to the job's own decision, on which stage I trains."""
+OF_ALL_CLIPS = (NONE, "paper-exact", "paper-text-7")
+"""The presets that extend `none`, and so not the job's decision."""
 
 
 def names() -> list[str]:
@@ -42,11 +44,11 @@ def on_top_of(earlier: Rules, later: Rules) -> Rules:
     """Both sets of rules. Manual choices, balancing and the split belong to one decision, and are not taken over."""
     rules = {rule.score: rule for rule in earlier.filters().rules}
     for rule in later.rules:
-        rules[rule.score] = _stricter(rules.get(rule.score, rule), rule)
+        rules[rule.score] = stricter(rules.get(rule.score, rule), rule)
     return Rules(tuple(rules.values()), earlier.crop or later.crop, earlier.among)
 
 
-def _stricter(first: Rule, second: Rule) -> Rule:
+def stricter(first: Rule, second: Rule) -> Rule:
     """One rule with the bounds of two rules on a number, or without the labels that either drops."""
 
     def both(key: str) -> list[Any]:

@@ -49,6 +49,7 @@ from model.training.tools.recipe import (
     _fitted,
     _fitted_frames,
     _missing,
+    _saved_name,
     _with_clips,
     most_common_shape,
 )
@@ -223,7 +224,7 @@ def _decision_and_missing(dataset: str, decision: str | None, *, update: bool) -
         raise ConfigError(
             f"{dataset}: no dataset with a decision; name the output of `clipmill curate`, or a folder of photos"
         )
-    name = decision or _decision_for(_PARTS[0], records, "")
+    name = _saved_name(storage, decision, records) or _decision_for(_PARTS[0], records, "")
     if name not in records:
         raise ConfigError(f"{dataset} has no decision {name!r}; there are: {', '.join(records)}")
     if update:

@@ -12,6 +12,7 @@ suits only small networks.
 import math
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
@@ -146,7 +147,7 @@ def recipe(
     earlier, top = "", dataset.rstrip("/")
     exports: list[str] = []  # of the earlier stages
     for part in _PARTS:
-        name = decisions.get(part.title) or _decision_for(part, records, earlier)
+        name = _saved_name(storage, decisions.get(part.title), records) or _decision_for(part, records, earlier)
         if part.title in decisions and name not in records:
             raise ConfigError(f"{dataset} has no decision {name!r}; there are: {', '.join(records)}")
         if mini and name not in records:  # its few clips need no further filters
@@ -198,6 +199,16 @@ def _decisions(storage: Storage) -> dict[str, dict[str, Any]]:
         return {name.removesuffix(".yaml"): read_yaml(storage.read(f"decisions/{name}")) for name in names}
     except ValueError as error:
         raise ConfigError(f"{storage.url('decisions')} holds a file that is not YAML: {error}") from error
+
+
+def _saved_name(storage: Storage, name: str | None, records: Mapping[str, dict[str, Any]]) -> str | None:
+    """The job's decision also answers to the name of its preset."""
+    if name is not None and name not in records:
+        with suppress(FileNotFoundError, ValueError, KeyError, TypeError):  # a dataset need not have a job
+            job = read_yaml(storage.read("job.yaml"))["decision"]
+            if job["preset"] == name:
+                return str(job["name"])
+    return name
 
 
 def _with_clips(name: str, records: Mapping[str, dict[str, Any]]) -> str:
@@ -253,7 +264,9 @@ def _missing(storage: Storage, dataset: str, name: str, records: Mapping[str, di
     if name not in records:
         clips = next(iter(records.values()))["clips"]["candidates"]
         held_out = "1" if clips < _FEW_CLIPS else "10%" if clips < _MANY_CLIPS else "1%"
-        decide = ["clipmill", "decide", dataset, "--preset", name, "--name", name, "--validation", held_out]
+        decide = ["clipmill", "decide", dataset, "--preset", name, "--name", name]
+        if not any("validation_split" in record["rules"] for record in records.values()):
+            decide += ["--validation", held_out]
         return [shlex.join(decide), export]
     if not records[name]["clips"]["kept"]:
         raise ConfigError(f"{dataset}: the decision {name} keeps no clip; loosen its rules, or give its stage another")

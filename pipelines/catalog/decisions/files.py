@@ -19,7 +19,6 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from fractions import Fraction
 from functools import partial
 from typing import Any
 
@@ -31,7 +30,6 @@ import yaml
 from curation.data_files import read_yaml
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.schema import BY_HAND
-from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
 from curation.rules import presets
 from curation.rules.choices import choices_of, merged
 from curation.rules.rules import AMONG, DECISION_NAME, Rules, parse_rule, parse_rules
@@ -53,7 +51,7 @@ from pipelines.catalog.verdicts.holders import Reason, columns_read, occurring
 from pipelines.catalog.verdicts.outcome import judge_part
 from pipelines.catalog.verdicts.reasons import reasons
 from pipelines.catalog.verdicts.records import decided_part
-from pipelines.catalog.verdicts.split import COLUMN, SPLITS, held_out, sides
+from pipelines.catalog.verdicts.split import COLUMN, SPLITS, Split, split_of
 
 # ----------------------------------------------------------------------------------------------------------------------
 # The rows of a decision, in one file or in many.
@@ -118,23 +116,10 @@ class PartedRows:
         return ordered.cast(table.schema).select(columns or table.column_names)
 
 
-def fraction_of(bounds: Sequence[Bound]) -> Fraction | None:
-    """Of the validation split, if there is one."""
-    return next((bound.rule.fraction for bound in bounds if bound.rule.fraction is not None), None)
-
-
-def part_rows(part: PartScores, found: Sequence[Reason], fraction: Fraction | None) -> pa.Table:
-    """The rows for a part's clips, in their order."""
-    rows = decided_part(part, found)
-    if fraction is None:
-        return rows
-    return rows.append_column(COLUMN, pa.array(SPLITS).take(held_out(part, fraction).view(np.int8)))
-
-
 def write_parts(scores: Snapshot, bounds: Sequence[Bound]) -> list[Entry]:
     """Write the rows of a large dataset. They are nobody's until a manifest lists them."""
-    found = reasons(scores, bounds)
-    return list(scores.map(_write_part, found, fraction_of(bounds), step="writing rows", columns=columns_read(found)))
+    found, split = reasons(scores, bounds), split_of(bound.rule for bound in bounds)
+    return list(scores.map(_write_part, found, split, step="writing rows", columns=columns_read(found)))
 
 
 def write_unsaved(scores: Snapshot, bounds: Sequence[Bound], folder: str) -> list[DecisionPart]:
@@ -148,14 +133,14 @@ def _unsaved_part(part: PartScores, found: Sequence[Reason], folder: str) -> Ent
     return write_rows(Storage(folder), decided_part(part, found), part.file.name)
 
 
-def _write_part(part: PartScores, found: Sequence[Reason], fraction: Fraction | None) -> Entry:
+def _write_part(part: PartScores, found: Sequence[Reason], split: Split | None) -> Entry:
     judge_part(part, found)  # stored for the record and the report, while the scores are in memory
-    entry = part.reused(_new_part, occurring(found), fraction)
-    return entry if Storage(part.file.root).exists(entry["file"]) else _new_part(part, found, fraction)
+    entry = part.reused(_new_part, occurring(found), split)
+    return entry if Storage(part.file.root).exists(entry["file"]) else _new_part(part, found, split)
 
 
-def _new_part(part: PartScores, found: Sequence[Reason], fraction: Fraction | None) -> Entry:
-    return write_rows(Storage(part.file.root), part_rows(part, found, fraction), part.file.name)
+def _new_part(part: PartScores, found: Sequence[Reason], split: Split | None) -> Entry:
+    return write_rows(Storage(part.file.root), decided_part(part, found, split), part.file.name)
 
 
 def write_rows(storage: Storage, rows: pa.Table, clips_file: str | None) -> Entry:
@@ -206,6 +191,19 @@ def saved_name(dataset: Dataset, name: str) -> str | None:
         return job["name"] if job["preset"] == name and has_rules and has_crop else None
     except FileNotFoundError, ValueError, AttributeError, KeyError, TypeError:  # no job, or one without a preset
         return None
+
+
+def job_decision(dataset: Dataset) -> dict[str, Any]:
+    """Return the section `decision` of job.yaml, which has at least its `name` and its `rules`."""
+    section = {"name": "default", "rules": {}}
+    with suppress(FileNotFoundError, ValueError, KeyError, TypeError):  # a dataset need not have a job
+        section |= read_yaml(read_migrated(dataset.storage, "job.yaml"))["decision"]
+    return section
+
+
+def export_name(dataset: Dataset, name: str) -> str:
+    """Return the folder in `shards/` of the decision that answers to this name."""
+    return name if dataset.storage.exists(f"shards/{check_name(name)}") else saved_name(dataset, name) or name
 
 
 def read_decision(dataset: Dataset, name: str) -> dict[str, Any]:
@@ -357,9 +355,9 @@ def save(dataset: Dataset, scores: Snapshot, bounds: Sequence[Bound], name: str)
 
 def decided_rows(scores: Snapshot, bounds: Sequence[Bound]) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
     """The schema and the rows of a decision's file."""
-    if (fraction := fraction_of(bounds)) is None:
-        return records.TABLE, records.decided(scores, bounds)
-    return records.TABLE.append(COLUMN), with_split(records.decided(scores, bounds, extra=VIDEO_COLUMNS), fraction)
+    split = split_of(bound.rule for bound in bounds)
+    schema = records.TABLE.append(COLUMN) if split else records.TABLE
+    return schema, records.decided(scores, bounds, split=split)
 
 
 def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Iterable[pa.RecordBatch]) -> None:
@@ -419,10 +417,3 @@ def write_parquet(
 def splits_of(decision: dict[str, Any]) -> tuple[str, ...]:
     """The names of its splits; none for a decision without the rule."""
     return SPLITS if SPLIT in decision["rules"] else ()
-
-
-def with_split(batches: Iterable[pa.RecordBatch], fraction: Fraction) -> Iterator[pa.RecordBatch]:
-    """Rows of a decision with the column `split` in place of those that name the video."""
-    for batch in batches:
-        others = [name for name in batch.schema.names if name not in VIDEO_COLUMNS]
-        yield batch.select(others).append_column(COLUMN, sides(video_ids(batch), fraction))

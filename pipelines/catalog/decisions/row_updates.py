@@ -22,8 +22,6 @@ from pipelines.catalog.decisions.files import (
     DecisionPart,
     Entry,
     decision_parts,
-    fraction_of,
-    part_rows,
     store,
     write_rows,
 )
@@ -35,6 +33,8 @@ from pipelines.catalog.verdicts.bounds import Bound
 from pipelines.catalog.verdicts.holders import Reason, columns_read
 from pipelines.catalog.verdicts.outcome import checksum
 from pipelines.catalog.verdicts.reasons import reasons
+from pipelines.catalog.verdicts.records import decided_part
+from pipelines.catalog.verdicts.split import Split, split_of
 
 
 def saved_rows(dataset: Dataset, name: str, clip_ids: pa.Array) -> pa.Table:
@@ -49,12 +49,12 @@ def _saved(part: DecisionPart, clip_ids: pa.Array) -> pa.Table:
 def current_rows(scores: Snapshot, bounds: Sequence[Bound], clip_ids: pa.Array) -> list[pa.Table]:
     """The rows that these clips would get now."""
     found, only = reasons(scores, bounds), with_ids(scores, clip_ids.to_pylist())
-    given = (found, fraction_of(bounds), clip_ids)
+    given = (found, split_of(bound.rule for bound in bounds), clip_ids)
     return list(scores.map(_current, *given, step="deciding", columns=columns_read(found), only=only))
 
 
-def _current(part: PartScores, found: Sequence[Reason], fraction: Any, clip_ids: pa.Array) -> pa.Table:
-    return _with(part_rows(part, found, fraction), clip_ids)
+def _current(part: PartScores, found: Sequence[Reason], split: Split | None, clip_ids: pa.Array) -> pa.Table:
+    return _with(decided_part(part, found, split), clip_ids)
 
 
 def is_current(dataset: Dataset, name: str, scores: Snapshot, bounds: Sequence[Bound], ignored: pa.Array) -> bool:
@@ -70,7 +70,7 @@ def _saved_sum(part: DecisionPart, ignored: pa.Array) -> int:
 
 
 def _current_sum(part: PartScores, found: Sequence[Reason], ignored: pa.Array) -> int:
-    return _checksum(_without(part_rows(part, found, None), ignored))
+    return _checksum(_without(decided_part(part, found), ignored))
 
 
 def _checksum(rows: pa.Table) -> int:

@@ -8,7 +8,7 @@ from typing import Any
 
 from curation.rules.rules import Rules
 from pipelines.catalog.dataset import Dataset
-from pipelines.catalog.decisions.files import write_decision
+from pipelines.catalog.decisions.shared_split import save_decision
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.stamps import current_files
@@ -43,9 +43,9 @@ class Catalog:
             return known
 
     def decide(self, rules: Rules, name: str, seen: Rules | None = None) -> dict[str, Any]:
-        """Save a decision on the clips of now, and return its record. `seen`: as for `write_decision`."""
+        """Save a decision on the clips of now, and return its record. `seen`: as for `save_decision`."""
         with self.lock, transaction(self.dataset):
-            return write_decision(self.dataset, self.now(), rules, name, seen)
+            return save_decision(self.dataset, self.now(), rules, name, seen)
 
     def close(self) -> None:
         """Free the snapshot's memory; `now` reads it again."""

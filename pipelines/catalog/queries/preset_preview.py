@@ -8,6 +8,7 @@ from curation.rules.rules import Rules, RulesError, parse_rules
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision, saved_name
 from pipelines.catalog.decisions.given_rules import fitted, preset_rules
+from pipelines.catalog.decisions.tiers import tier_decisions
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.scores.trims import recorded_yield_s
@@ -45,7 +46,10 @@ def _tier(dataset: Dataset, scores: Snapshot, preset: str) -> Tier:
     rules = preset_rules(preset, scores, lambda line: None, dataset)
     decision = saved_name(dataset, preset)
     is_name_taken = decision == preset and not _has_filters(read_decision(dataset, preset), rules, scores)
-    if decision and not is_name_taken:
+    if decision is None or is_name_taken:
+        alike = tier_decisions(dataset, scores, preset) if preset in presets.LATER_STAGES else []
+        decision = next((name for name in alike if _has_filters(read_decision(dataset, name), rules, scores)), None)
+    if decision:
         record = read_decision(dataset, decision)
     else:
         decision, record = None, summary(scores, resolve(scores, rules))

@@ -109,6 +109,9 @@ _FRAMES_PER_FILM_FRAME = 5 / 4  # of a telecined source
 def delivered_columns(row: Row, delivery: Delivery) -> dict[str, Any]:
     """Return those columns of a row in which the delivered clip differs from the stored one."""
     columns, trim = delivery.columns(), delivery.trim
+    if frames := delivery.format.frames:  # the end is cut off, with what is said there
+        start, start_s = (trim.start, trim.start_s) if trim else (0, 0.0)
+        trim = CleanRange(start, start + frames, start_s, start_s + delivery.duration_s)
     if trim is None:
         return columns
     start_s = row["start_s"] + trim.start_s

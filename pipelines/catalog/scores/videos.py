@@ -22,15 +22,17 @@ PER_VIDEO = (
 
 
 @contextmanager
-def counted_runs(scores: Snapshot, chosen: ClipSet, *, draws: bool = False, is_trimmed: bool = False) -> Iterator[None]:
+def counted_runs(
+    scores: Snapshot, chosen: ClipSet, *, draws: bool = False, by: str | None = None, is_trimmed: bool = False
+) -> Iterator[None]:
     """The relation `runs`, with a row for each run of clips of one source: `source_id`, `video`, `start` (a place),
-    `clips`, `us`, the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, the video's `draw`.
+    `clips`, `us`, the same of the chosen clips as `chosen` and `chosen_us`, and if asked for, `run_draws` as `draw`.
     With `is_trimmed`, `chosen_us` is what `crop: auto` delivers."""
-    with scores.gathered("runs", _counted, chosen, draws, is_trimmed, step="counting videos"):
+    with scores.gathered("runs", _counted, chosen, draws, by, is_trimmed, step="counting videos"):
         yield
 
 
-def _counted(part: PartScores, chosen: ClipSet, draws: bool, is_trimmed: bool) -> pa.Table:
+def _counted(part: PartScores, chosen: ClipSet, draws: bool, by: str | None, is_trimmed: bool) -> pa.Table:
     ids, edges = runs_of(part)
 
     def sums(values: np.ndarray) -> np.ndarray:
@@ -40,7 +42,7 @@ def _counted(part: PartScores, chosen: ClipSet, draws: bool, is_trimmed: bool) -
     columns = {"source_id": ids, "video": run_videos(part), "start": part.start + edges[:-1]}
     columns |= {"clips": np.diff(edges), "us": sums(us)}
     columns |= {"chosen": sums(chosen.where), "chosen_us": sums(delivered * chosen.where)}
-    return pa.table(columns | ({"draw": run_draws(part)} if draws else {}))
+    return pa.table(columns | ({"draw": run_draws(part, by)} if draws else {}))
 
 
 def runs_of(part: PartScores) -> tuple[pa.Array, np.ndarray]:
@@ -82,9 +84,23 @@ def run_videos(part: PartScores) -> pa.Array:
     return part.once("videos", lambda: part.shared(_runs)["video"].combine_chunks())
 
 
-def run_draws(part: PartScores) -> np.ndarray:
-    """`draws_of` each run."""
-    return np.asarray(part.once("draws", lambda: draws_of(run_videos(part))))
+def run_draws(part: PartScores, by: str | None = None) -> np.ndarray:
+    """`draws_of` each run: of its value in the column `by`, and of its video if it has none."""
+
+    def find() -> np.ndarray:
+        videos = run_videos(part)
+        return draws_of(videos if by is None else pc.coalesce(run_values(part, by), videos))
+
+    return np.asarray(part.once(("draws", by), find))
+
+
+def run_values(part: PartScores, column: str) -> pa.ChunkedArray:
+    """Return each run's value in a column, as text. Where its clips differ, the lowest counts, so it stays whole."""
+    _, edges = runs_of(part)
+    texts = part.stored([column])[column].cast(pa.string())
+    runs = np.repeat(np.arange(len(edges) - 1), np.diff(edges))
+    clips = pa.table({"run": runs, "value": pc.if_else(pc.equal(texts, ""), None, texts)})
+    return clips.group_by("run").aggregate([("value", "min")]).sort_by("run")["value_min"]
 
 
 def videos_without_clips(scores: Snapshot) -> int:

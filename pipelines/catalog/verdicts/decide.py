@@ -21,10 +21,10 @@ import numpy as np
 from curation.advice import Advised
 from curation.dataset import schema
 from curation.lists.numbers import EXACT_FLOATS
-from curation.rules.columns import Column, has_integers, precision
+from curation.rules.columns import Column, has_integers, is_joined, precision
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG, Rule, Rules, RulesError
-from curation.rules.sampling_rules import COPIES
+from curation.rules.sampling_rules import COPIES, SPLIT
 from pipelines.catalog.scores.by_part import as_set
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.large_integers import integer_at
@@ -137,12 +137,24 @@ def resolve(scores: Snapshot, rules: Rules, *, within: ClipSet | np.ndarray | No
                 high = cut if high is None else min(high, cut)
         if precision(score) is np.float32:
             low, high = as_compared(low), as_compared(high)
+        if rule.split_by:
+            _check_split_column(scores, rule.split_by)
         if rule.balance:
             _balance.resolved(scores, rule.balance)  # raises for what the dataset lacks
         bounds.append(
             Bound(rule, low, high, measured.scored, measured.unscored, rules.crop, within, rules.among, ranked)
         )
     return [_with_fraction(scores, bound, bounds) for bound in bounds]
+
+
+def _check_split_column(scores: Snapshot, name: str) -> None:
+    columns = {each.name: each for each in scores.filterable if isinstance(each, Column) and not each.inputs}
+    if name not in columns:
+        yours = ", ".join(key for key, each in columns.items() if is_joined(each)) or "none"
+        raise RulesError(
+            f"rules.{SPLIT}.split_by: no column is called {name!r}; your own columns: {yours}. "
+            "They come from the list of the videos, or from `clipmill join`"
+        )
 
 
 def _check_masks(scores: Snapshot) -> None:
@@ -171,7 +183,8 @@ def _with_fraction(scores: Snapshot, bound: Bound, bounds: Sequence[Bound]) -> B
     keeps = judge(scores, bounds).kept
     if bound.within is not None:
         keeps &= as_set(scores, bound.within)
-    fraction = _split.fraction_for(scores, bound.rule.videos, keeps, eligible_clips(scores, bounds))
+    eligible = eligible_clips(scores, bounds)
+    fraction = _split.fraction_for(scores, bound.rule.videos, bound.rule.split_by, keeps, eligible)
     return replace(bound, rule=replace(bound.rule, videos=None, fraction=fraction))
 
 

@@ -203,8 +203,8 @@ def eligible_clips(scores: Snapshot, bounds: Sequence[Bound]) -> ClipSet | None:
 
 def _leaks(scores: Snapshot, bounds: Sequence[Bound]) -> ClipSet:
     """Return the clips that a split drops, unless another filter does."""
-    if fraction := next((bound.rule.fraction for bound in bounds if bound.rule.score == SPLIT), None):
-        return _split.leaking(scores, fraction, eligible_clips(scores, bounds)) - _kept_by_hand(scores, bounds)
+    if (split := _split.split_of(bound.rule for bound in bounds)) and split.fraction:
+        return _split.leaking(scores, split, eligible_clips(scores, bounds)) - _kept_by_hand(scores, bounds)
     return ClipSet(scores.clips)
 
 

@@ -39,21 +39,35 @@ def reason_columns(found: Sequence[Reason], made: np.ndarray) -> list[pa.Array]:
 
 
 def decided(
-    scores: Snapshot, bounds: Sequence[Bound], *, extra: Sequence[str] = (), batch_rows: int = 65536
+    scores: Snapshot,
+    bounds: Sequence[Bound],
+    *,
+    split: _split.Split | None = None,
+    extra: Sequence[str] = (),
+    batch_rows: int = 65536,
 ) -> Iterator[pa.RecordBatch]:
-    """The rows of decisions/NAME.parquet (schema TABLE), in order of clip_id; `extra` columns of clips/ behind them."""
+    """The rows of decisions/NAME.parquet (schema TABLE), in order of clip_id.
+
+    The side in a `split` follows, and then the `extra` columns of clips/.
+    """
     found = reasons(scores, bounds)
-    types = pa.schema([*TABLE, *[scores.clip_schema.field(name) for name in extra]], TABLE.metadata)
-    with scores.gathered("decided", decided_part, found, extra, step="deciding", columns=columns_read(found)):
+    sides = [_split.COLUMN] if split else []
+    types = pa.schema([*TABLE, *sides, *[scores.clip_schema.field(name) for name in extra]], TABLE.metadata)
+    with scores.gathered("decided", decided_part, found, split, extra, step="deciding", columns=columns_read(found)):
         for batch in scores.con.sql("SELECT * FROM decided ORDER BY clip_id").to_arrow_reader(batch_rows):
             cast = [column.cast(field.type) for column, field in zip(batch.columns, types, strict=True)]
             yield pa.RecordBatch.from_arrays(cast, schema=types)
 
 
-def decided_part(part: PartScores, found: Sequence[Reason], extra: Sequence[str] = ()) -> pa.Table:
+def decided_part(
+    part: PartScores, found: Sequence[Reason], split: _split.Split | None = None, extra: Sequence[str] = ()
+) -> pa.Table:
     """Return the rows that `decided` has for a part's clips, in their order."""
     stored = part.stored(["clip_id", *extra])
     rows = pa.table([stored["clip_id"], *reason_columns(found, masks(part, found))], TABLE)
+    if split:
+        sides = pa.array(_split.SPLITS).take(_split.held_out(part, split).view(np.int8))
+        rows = rows.append_column(_split.COLUMN, sides)
     for name in extra:
         rows = rows.append_column(stored.field(name), stored[name])
     return rows
@@ -81,8 +95,10 @@ def summary(scores: Snapshot, bounds: Sequence[Bound]) -> dict[str, Any]:
             rules[name]["resolved"] = _balance.resolved(scores, bound.rule.balance)
         if bound.rule.balance and bound.rule.balance.by and kept[0]:
             rules[name]["drawn"] = _balance.drawn_fractions(scores, bound.rule.balance, judged.kept)
-        if bound.rule.fraction is not None:
-            rules[name]["splits"] = _split.counts(scores, bound.rule.fraction, judged.kept, bound.crop)
+        if bound.rule.split_by:
+            rules[name]["clips"]["without_value"] = len(_split.without_value(scores, bound.rule.split_by) & judged.kept)
+        if split := _split.split_of([bound.rule]):
+            rules[name]["splits"] = _split.counts(scores, split, judged.kept, bound.crop)
             rules[name]["duplicates"] = "all" if bound.rule.all_duplicates else "passing"
         if name == schema.BY_HAND.name:
             stays, chosen = result.total(result.has([r for r in of if not r.drops])), bound.rule.keep + bound.rule.drop

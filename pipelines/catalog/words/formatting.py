@@ -122,6 +122,7 @@ def rule_words(rule: dict[str, Any], ranked: int | None = None) -> str:
     words = {"budget": "budget {}", "per_source": "at most {} per source", "content": "content balanced"}
     words |= {"clusters": "{} clusters", "best": "best by {}", "fraction": "{} of the videos", "videos": "{} videos"}
     words |= {"mask": "mask at most {} of the image", "by": "balanced by {}", "duplicates": "{} duplicates"}
+    words |= {"split_by": "by {}"}
     parts += [text.format(rule[key]) for key, text in words.items() if key in rule]
     parts += [f"{label} {part}" for label, part in rule.get("fractions", {}).items()]
     if rule.get("keep") == "best":

@@ -190,6 +190,7 @@ def _restore_summary(storage: Storage, folder: str, errors: int) -> None:
         if (index := _index(storage, f"{folder}/{shard['index']}")) is not None:
             now = json.loads(index.schema.metadata[b"clipmill_shard"])
             shards.append({each: now.get(each, value) for each, value in shard.items() if each != "id"})
+    summary.pop("buckets", None)  # none may be left
     summary |= totals(shards) | {"errors": errors}
     write_summary(storage, folder, shards)
     storage.write(name, (json.dumps(summary, indent=1) + "\n").encode())

@@ -49,12 +49,12 @@ def read_balance(dataset: OpenDataset, view: View, most: int) -> Told:
     """Raises RulesError or DatasetError."""
     balance = (view.rule(BALANCE) or Rule(BALANCE)).balance or Balance()
     scores, bounds = dataset.refresh_if_unreadable(), dataset.bounds(view.rules, view.recorded)
-    fraction = next((bound.rule.fraction for bound in bounds if bound.rule.score == SPLIT), None)
+    split = _split.split_of(bound.rule for bound in bounds)
     judged = judge(scores, bounds)
     found, after = judged.outcome.reasons, judged.kept
     before = after | clips_with(scores, found, [reason for reason in found if reason.filter == BALANCE])
     totals = [(len(clips), delivered_s(scores, clips, crop_limit(bounds))) for clips in (before, after)]
-    splits = {} if fraction is None else _split.counts(scores, fraction, after, view.rules.crop)
+    splits = {} if split is None else _split.counts(scores, split, after, view.rules.crop)
     told = Told(totals[0], totals[1], splits, [], 0, _balance.resolved(scores, balance)["best"], by=balance.by)
     try:
         groups = balance_groups(scores, balance, before, after, _EXAMPLES)
@@ -79,6 +79,7 @@ class BalancePage:
         self._began = view.recorded
         self.asked = (view.rule(BALANCE) or Rule(BALANCE)).as_data()
         split, by = view.rule(SPLIT) or Rule(SPLIT), self.asked.get("by")
+        self._split_by = split.split_by
         with ui.element("div").classes("top"):
             self.budget = self._field("Budget", self.asked.get("budget"), "10 h, 5000, 50%")
             self.per_source = self._field("Clips per source", self.asked.get("per_source"), "any")
@@ -111,7 +112,7 @@ class BalancePage:
         amount = (self.validation.value or "").strip()
         try:
             balance = parse_rule(BALANCE, asked | {"content": self.content.value, "best": self.asked.get("best")})
-            split = parse_validation(amount) if amount else Rule(SPLIT)
+            split = parse_validation(amount, self._split_by) if amount else Rule(SPLIT)
         except RulesError as error:
             self._refuse(error)
             return

@@ -12,11 +12,11 @@ from curation.stored_records import NewerFormat, parse_record
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import check_name
 from pipelines.catalog.verdicts.split import TRAIN
+from pipelines.export.sizes import Size
 from pipelines.spec.changes import job_models
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.option_error import OptionError
 from pipelines.trainers.run import EXACT, Order, place
-from pipelines.trainers.sizes import Size
 from pipelines.trainers.write import RECORD, Record
 
 AS_NEEDED = "0"

@@ -17,10 +17,10 @@ from pipelines.catalog.words import formatting
 from pipelines.catalog.words.display import drawn_mask, for_player
 from pipelines.dashboard.common.files import plain_codec
 from pipelines.dashboard.export._choices import AS_NEEDED
+from pipelines.export.sizes import NO_SHARED_SIZE, TINY, TOO_SMALL
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.plan import DELETED, MASKED, NO_CAPTION, TOO_SHORT, TRIMMED, ExportPlan, LeftOut, Planned
 from pipelines.trainers.run import Order, preview
-from pipelines.trainers.sizes import NO_SHARED_SIZE, TINY, TOO_SMALL
 from pipelines.trainers.target import Bucket
 from pipelines.trainers.write import FinalCaption, final_captions
 

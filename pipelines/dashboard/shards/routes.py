@@ -113,7 +113,7 @@ class Proposal(NamedTuple):
 def proposal(data: OpenDataset, view: View) -> Proposal:
     scores = data.refresh()
     kept = judge(scores, data.bounds(view.rules, view.recorded)).kept
-    videos = int(split.counts(scores, Fraction(0), kept)[split.TRAIN]["sources"])
+    videos = int(split.counts(scores, split.Split(Fraction(0)), kept)[split.TRAIN]["sources"])
     if view.rule(SPLIT) is not None or videos < 2:
         return Proposal(0, videos)
     return Proposal(min(max(1, round(_FRACTION * videos)), _MOST_VIDEOS), videos)

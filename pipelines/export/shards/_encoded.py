@@ -41,7 +41,8 @@ def encoding_key(sample: Sample) -> str | None:
         in_header = delivery.is_cropped and delivery.may_be_copied
         quality += ", all sides" if in_header else ""
     format = (delivery.is_converted, video.size, video.fps, video.even_motion, in_header, quality)
-    return hashlib.sha256(repr((_REVISION, parts, frames, format)).encode()).hexdigest()[:32]
+    made_from = (_REVISION, parts, frames, format, *filter(None, [video.frames]))
+    return hashlib.sha256(repr(made_from).encode()).hexdigest()[:32]
 
 
 def all_shards(storage: Storage, but: Collection[str]) -> list[str]:

@@ -53,6 +53,7 @@ from pipelines.export.shards._kept_files import (
     surveyed,
 )
 from pipelines.export.shards._samples import RELATIVE, EncodedCopy, Sample, SampleFormat, delivered, samples
+from pipelines.export.shards.buckets import Buckets, Shapes
 from pipelines.export.shards.keys import Keys, chosen_keys, recorded_keys
 from pipelines.export.shards.layout import (
     GROUPS,
@@ -133,14 +134,21 @@ def _is_in_shards(group: Group, split: str, folder: str, format: SampleFormat, i
     if len(placed) < len(rows):
         return False
     by_shard = groupby(_in_order(rows, group.parts[0].edited, placed, format), lambda sample: sample.shard)
-    return all(is_stored(storage, f"{folder}/{shard:06d}", list(some)) for shard, some in by_shard)
+    return all(
+        shard is not None and is_stored(storage, f"{folder}/{shard:06d}", list(some)) for shard, some in by_shard
+    )
 
 
 def _in_order(rows: pa.Table, edited: Sequence[pa.Table], placed: pa.Table, format: SampleFormat) -> Iterator[Sample]:
     """Yield the `samples` of these rows. Only their keys are sorted as a whole."""
     shards = placed["shard"].take(pc.index_in(rows["clip_id"], placed["clip_id"]))
-    keys = pa.table({"shard": shards, "clip_id": rows["clip_id"]})
-    order = pc.sort_indices(keys, [("shard", "ascending"), ("clip_id", "ascending")]).to_numpy()  # nulls come last
+    buckets = pa.repeat("", len(rows))
+    if format.buckets:
+        buckets = format.buckets.names(rows, format.crop_limit)
+        former = placed["bucket"].take(pc.index_in(rows["clip_id"], placed["clip_id"]))
+        shards = pc.if_else(pc.equal(former, buckets), shards, None)  # a corrected clip can have another bucket
+    keys = pa.table({"shard": shards, "bucket": buckets, "clip_id": rows["clip_id"]})
+    order = pc.sort_indices(keys, [(name, "ascending") for name in keys.column_names]).to_numpy()  # nulls come last
     for start in range(0, len(order), _SORTED_AT_ONCE):
         is_next = np.zeros(len(order), bool)
         is_next[order[start : start + _SORTED_AT_ONCE]] = True
@@ -228,7 +236,16 @@ class Plans:
         self.warnings += secrets_warning(self._total("secret_urls"))
         self.warnings += self.keys.warnings(str(dataset), name)
 
-    def sample_format(self, split: str, video: OutputFormat, append: bool) -> SampleFormat:
+    def fit(self, buckets: Buckets) -> Buckets:
+        """Return these buckets, and the further ones that the kept clips need."""
+        shapes = Shapes()
+        for some in over_parts(
+            _shapes, self.parts, buckets, limit_of(self.record), step="choosing buckets", is_wide=True
+        ):
+            shapes.update(some)
+        return buckets.fitted(shapes)
+
+    def sample_format(self, split: str, video: OutputFormat, append: bool, buckets: Buckets | None) -> SampleFormat:
         """Return the format of a split's samples."""
         if self.keys.has_whole_paths and video.codec == "auto":  # it keeps its clips until it is renewed
             video = replace(video, codec="stored")
@@ -245,6 +262,7 @@ class Plans:
             self.keys,
             self.inputs,
             masks_overlays(self.record),
+            buckets,
         )
 
     def _plan(self, parts: Sequence[KeptPart]) -> None:
@@ -268,6 +286,10 @@ class Plans:
 
     def _total(self, key: str) -> int:
         return sum(each[key] for each in self._facts())
+
+
+def _shapes(part: KeptPart, buckets: Buckets, crop_limit: float | None) -> Shapes:
+    return buckets.shapes(part.read(""), crop_limit)
 
 
 class SplitPlan:

@@ -14,12 +14,13 @@ from curation.clips.delivery import AS_STORED, FOR_SHARDS, Delivery, OutputForma
 from curation.clips.mask import MASK, mask_data
 from curation.dataset.job_inputs import JobInputs
 from curation.lists.text import without_controls
-from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER, clip_caption
+from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER, EDITED, clip_caption
 from curation.scorers.transcript import writing
 from curation.storage.tars import member_bytes
 from curation.url_secrets import without_secrets
 from pipelines.catalog.migrations.outside import format_in_sample
 from pipelines.catalog.queries.clip_columns import delivered_values
+from pipelines.export.shards.buckets import Buckets, bucket_name
 from pipelines.export.shards.keys import Keys
 from pipelines.export.shards.video_format import as_json
 
@@ -49,6 +50,7 @@ class SampleFormat:
     keys: Keys
     inputs: JobInputs = field(repr=False)
     masks: bool = False
+    buckets: Buckets | None = None
 
 
 class EncodedCopy(NamedTuple):
@@ -76,34 +78,39 @@ class Sample:
     encoded: EncodedCopy | None = None
 
     @property
+    def bucket(self) -> str | None:
+        return bucket_name(self.delivery.format)
+
+    @property
     def tar_bytes(self) -> int:
         sizes = (self.row["media_size"], len(self.meta), len(self.caption))
         return sum(map(member_bytes, sizes))
 
 
 def samples(con: duckdb.DuckDBPyConnection, format: SampleFormat) -> Iterator[Sample]:
-    """The relation `clips` in the order of the shards: those in the relation `placed` first."""
+    """The relation `clips` in the order of the shards. The relation `placed` has each clip's `shard` and `bucket`."""
     keys, texts, blank = format.keys.all, set(format.texts), RELATIVE if format.append else ()
     con.execute("SET threads = 1")  # each one takes memory for every column
     reader = con.sql(
         "SELECT c.* EXCLUDE (place, embedding, fingerprint, copy_signature), p.shard AS _shard "
-        "FROM clips c LEFT JOIN placed p USING (clip_id) ORDER BY p.shard NULLS LAST, c.clip_id"
+        "FROM clips c LEFT JOIN placed p USING (clip_id) ORDER BY p.shard NULLS LAST, p.bucket, c.clip_id"
     ).to_arrow_reader(1024)
     for batch in reader:
         for row in batch.to_pylist():
             shard = row.pop("_shard")
             delivery, stored = delivered(row, format)
-            if format.crop_limit is not None or format.video.size or format.is_any_cropped:
+            if format.crop_limit is not None or delivery.format.size or format.is_any_cropped:
                 row["crop_box"] = list(delivery.shown)
             if format.video.all_sides:
                 row["header_crop"] = delivery.is_cropped and delivery.may_be_copied
             if format.masks:
                 row[MASK] = mask_data(delivery.mask)
-            video = format_in_sample(format.video, row)
+            video = delivery.format if format.buckets else format_in_sample(format.video, row)
             if video not in (FOR_SHARDS, AS_STORED):
                 row["shard_format"] = as_json(video)  # shards are rewritten when their JSON changes
             caption = without_secrets(without_controls(clip_caption(row) or ""))
-            values = {CAPTION: caption} | row | {"decision": format.decision}
+            joined = row.get(CAPTION, caption)  # up to 0.12, `join` stored a column of this name
+            values = row | {CAPTION: caption if row.get(EDITED) else joined, "decision": format.decision}
             meta = {
                 key: None if key in blank else _plain(values[key], "" if key in texts else None)
                 for key in keys & values.keys()
@@ -144,7 +151,8 @@ def _as_json(meta: dict[str, Any]) -> bytes:
 
 def delivered(row: dict[str, Any], format: SampleFormat) -> tuple[Delivery, dict[str, Any]]:
     """Change a stored row into the delivered one. Returns its delivery, and the values that were replaced."""
-    delivery = plan_delivery(row, format.crop_limit, format.video, masks=format.masks)
+    video = format.buckets.format_of(row, format.crop_limit, format.video) if format.buckets else format.video
+    delivery = plan_delivery(row, format.crop_limit, video, masks=format.masks)
     changed = {name: value for name, value in delivered_values(row, delivery).items() if name in row}
     stored = {name: row[name] for name in changed}
     row |= changed

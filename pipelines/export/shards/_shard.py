@@ -179,6 +179,8 @@ def _write(
     leaf = stem.rpartition("/")[2]
     entry = {"url": f"{leaf}.tar", "nsamples": len(rows), "filesize": tar.size}
     entry |= {"seconds": us / 1e6, "index": f"{leaf}.index.parquet"}
+    if bucket := samples[0].bucket:
+        entry["bucket"] = bucket
     table = pa.Table.from_pylist(rows, INDEX)
     notes = {"clipmill_plan": digest, "clipmill_shard": json.dumps(entry | {"errors": failed})}
     sources = [sample.row["source_id"] for sample in samples]

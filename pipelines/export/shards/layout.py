@@ -36,7 +36,7 @@ OWN_DIGEST = b"clipmill_own"
 """Also there: see `pipelines.export.shards._shard`."""
 _ANY_SOURCE = ("", "~")
 _INDEXES_AT_ONCE = 1024
-_PLACED = pa.schema([("clip_id", pa.string()), ("shard", pa.int32())])
+_PLACED = pa.schema([("clip_id", pa.string()), ("shard", pa.int32()), ("bucket", pa.string())])
 
 
 class ShardLimits(NamedTuple):
@@ -63,23 +63,26 @@ def shard_numbers(storage: Storage, folder: str) -> list[int]:
 def placed_among(
     storage: Storage, folder: str, shards: Sequence[int], clip_ids: pa.ChunkedArray | None = None
 ) -> pa.Table:
-    """`clip_id` and `shard` of the clips that are to stay in these shards: of these clips, or of all."""
+    """`clip_id`, `shard` and its `bucket`, of the clips in these shards: of these clips, or of all."""
 
     def read(name: str) -> pa.Table:
         data = arrow_file(storage.read(f"{folder}/{name}"))
         try:
-            ids = pq.ParquetFile(data).read(["clip_id"], use_threads=False)["clip_id"]
+            index = pq.ParquetFile(data).read(["clip_id"], use_threads=False)
+            ids, entry = index["clip_id"], json.loads((index.schema.metadata or {}).get(b"clipmill_shard", b"{}"))
         except ValueError, OSError, KeyError:  # damaged: its clips count as new
             return _PLACED.empty_table()
-        return pa.table([ids, pa.repeat(int(name.partition(".")[0]), len(ids))], schema=_PLACED)
+        bucket = pa.repeat(entry.get("bucket", ""), len(ids))
+        return pa.table([ids, pa.repeat(int(name.partition(".")[0]), len(ids)), bucket], schema=_PLACED)
 
     found = [_PLACED.empty_table()]
     for start in range(0, len(shards), _INDEXES_AT_ONCE):
         rows = pa.concat_tables(storage.each(read, map(_index_name, shards[start : start + _INDEXES_AT_ONCE])))
         found.append(rows if clip_ids is None else rows.filter(pc.is_in(rows["clip_id"], clip_ids)))
     # An interrupted sorted export can leave a clip in two shards.
-    lowest = pa.concat_tables(found).group_by("clip_id").aggregate([("shard", "min")])
-    return lowest.rename_columns({"shard_min": "shard"})
+    by_clip = pa.concat_tables(found).sort_by("shard").group_by("clip_id", use_threads=False)
+    lowest = by_clip.aggregate([("shard", "first"), ("bucket", "first")])
+    return lowest.rename_columns({"shard_first": "shard", "bucket_first": "bucket"})
 
 
 def _index_name(shard: int) -> str:
@@ -122,7 +125,7 @@ def plan(
     number = size = 0
     for sample in samples:
         full = sample.shard is None and (size + sample.tar_bytes > shard_bytes or len(held) >= shard_clips)
-        if held and (full or sample.shard != held[0].shard):
+        if held and (full or (sample.shard, sample.bucket) != (held[0].shard, held[0].bucket)):
             yield number, held
             held, size = [], 0
         if not held:

@@ -24,6 +24,7 @@ from curation.dataset.shard_listing import INDEX, TAR, Listing
 from curation.dataset.versions import Versions
 from curation.plural import plural
 from curation.rules.repairs import repairs_of
+from curation.rules.rules import validation_fraction
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
 from curation.storage.store_cache import as_listed, forget_listings
@@ -37,9 +38,10 @@ from pipelines.export.shards._kept_files import KeptPart
 from pipelines.export.shards._plans import Plans
 from pipelines.export.shards._samples import Sample
 from pipelines.export.shards._shard import has_same_samples
+from pipelines.export.shards.buckets import recorded_buckets
 from pipelines.export.shards.layout import ShardLimits
 from pipelines.export.shards.video_format import recorded_format
-from pipelines.export.shards.write import Exported, _export, validation_fraction
+from pipelines.export.shards.write import Exported, _export
 
 
 @as_listed()
@@ -108,9 +110,9 @@ def _has_its_samples(dataset: Dataset, name: str, listing: Listing) -> bool:
         return False
     plans, video = Plans(dataset, name), recorded_format(dataset.storage, name)
     append = first.get("order") == "append"
-    return all(
-        plan.is_in_shards(plans.sample_format(split, video, append), _is_stored) for split, plan in plans.splits.items()
-    )
+    buckets = recorded_buckets(dataset.storage, f"shards/{name}")
+    formats = {split: plans.sample_format(split, video, append, buckets) for split in plans.splits}
+    return all(plan.is_in_shards(formats[split], _is_stored) for split, plan in plans.splits.items())
 
 
 def _is_stored(storage: Storage, stem: str, samples: Sequence[Sample]) -> bool:

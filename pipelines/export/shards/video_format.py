@@ -57,7 +57,7 @@ def chosen_format(
     # Shards that were cropped on two sides stay so, or asking for header crops again would replace them.
     all_sides = header_crop and (recorded.all_sides or not recorded.header_crop)
     quality = quality or recorded.quality
-    chosen = _checked(replace(chosen, header_crop=header_crop, all_sides=all_sides, quality=quality))
+    chosen = check_video(replace(chosen, header_crop=header_crop, all_sides=all_sides, quality=quality))
     if chosen == FOR_SHARDS:
         storage.remove(path)
     else:
@@ -107,14 +107,14 @@ def _recorded(storage: Storage, path: str) -> OutputFormat:
         header_crop = saved.get("header_crop", False)
         video = OutputFormat(saved["codec"], size, saved["fps"], saved["even_motion"], header_crop)
         quality, all_sides = saved.get("quality", video.quality), saved.get("all_sides", False)
-        return _checked(replace(video, quality=quality, all_sides=all_sides))
+        return check_video(replace(video, quality=quality, all_sides=all_sides))
     except DamagedRecord as error:
         raise DatasetError(f"{error}; export with --codec to replace it") from None
     except (ValueError, TypeError, KeyError) as error:
         raise DatasetError(f"{path} is damaged ({error}); export with --codec to replace it") from None
 
 
-def _checked(video: OutputFormat) -> OutputFormat:
+def check_video(video: OutputFormat) -> OutputFormat:
     codec, size, fps = video.codec, video.size, video.fps
     if codec not in CODECS:
         raise DatasetError(f"codec must be one of {', '.join(CODECS)} (got {codec!r})")

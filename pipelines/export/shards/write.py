@@ -4,6 +4,7 @@
     shards/NAME/000000.index.parquet  one row per clip (`INDEX`): where its three members' bytes are in the tar
     shards/NAME/index.json            the shards with their sizes, written last: an export without it is not complete
     shards/NAME/keys.json             the keys of the samples' JSON (`pipelines.export.shards.keys`)
+    shards/NAME/buckets.json          with buckets, how they were chosen (`pipelines.export.shards.buckets`)
     shards/NAME/errors.parquet        clips that could not be exported and why (`ERRORS`); only when there are any
     shards/NAME/summary.parquet       with many shards, what the trainer starts from (`curation.dataset.shard_summary`)
     shards/NAME/groups.json           of a large dataset, which files of clips/ gave which shards
@@ -53,8 +54,7 @@ from curation.dataset.made_from import OF_SHARDS, made_from, record_export
 from curation.dataset.shard_listing import FORMAT, add_version, check_format, totals, write_listing
 from curation.dataset.versions import Versions
 from curation.rules.repairs import limit_of, repairs_of
-from curation.rules.rules import read_share
-from curation.rules.sampling_rules import SPLIT
+from curation.rules.rules import validation_fraction
 from curation.storage.attempts import TASKS, revoke_runs
 from curation.storage.storage import Storage
 from curation.storage.store_cache import afresh, as_listed, forget_listings
@@ -67,12 +67,13 @@ from pipelines.export.limits import rendering_limits
 from pipelines.export.shards._contents import models_by_column
 from pipelines.export.shards._plans import Plans, folder_of
 from pipelines.export.shards._shard import preserve_if_needed, write_shard
+from pipelines.export.shards.buckets import BUCKETS, LARGEST, Buckets, ask_for_buckets, record_buckets, recorded_buckets
 from pipelines.export.shards.card import NAMES as CARDS
 from pipelines.export.shards.card import OVERRIDE, write_card_of
 from pipelines.export.shards.keys import KEYS, record_keys
 from pipelines.export.shards.layout import GROUPS, MARKER, ShardLimits, appends, write_summary
 from pipelines.export.shards.named_versions import verify_versions
-from pipelines.export.shards.video_format import chosen_format, codec_warnings
+from pipelines.export.shards.video_format import check_video, chosen_format, codec_warnings
 from workers.tasks import each
 
 ERRORS: pa.Schema = pa.schema(
@@ -84,7 +85,7 @@ ERRORS: pa.Schema = pa.schema(
     ],
     metadata={"clipmill_schema": str(schema.VERSION)},
 )
-_OWN_FILES = (MARKER, KEYS, FORMAT, OF_SHARDS, OVERRIDE, *CARDS)
+_OWN_FILES = (MARKER, KEYS, BUCKETS, FORMAT, OF_SHARDS, OVERRIDE, *CARDS)
 
 
 class NothingToExport(DatasetError):
@@ -113,6 +114,8 @@ def export(
     size: tuple[int, int] | None = None,
     fps: int | None = None,
     even_motion: bool = False,
+    buckets: bool | None = None,
+    lengths: Sequence[int] | None = None,
     header_crop: bool | None = None,
     quality: str | None = None,
     columns: Sequence[str] | None = None,
@@ -128,6 +131,8 @@ def export(
     and appends once a version is held.
     `codec` (`h264` or `stored`), `size` (width, height), `fps`, `even_motion`: one format for all clips. What is not
     given stays, unless the codec is `auto`. If some readers cannot decode the clips, the result has `warnings`.
+    `buckets`: give the clips of each shard one size and length. `size` then limits the area, and `lengths` are in
+    frames. None keeps the existing choice, unless another format is asked for.
     `header_crop`: crop H.264 and HEVC clips in their headers, without re-encoding; None keeps the existing choice.
     `quality`: `source`, `high` or `compact`, of the clips that are encoded; None keeps the existing choice.
     `columns`: further ones for the samples' JSON, by name or pattern; None keeps the existing choice.
@@ -147,17 +152,23 @@ def export(
     check_is_dataset(where)
     open_for_reading(where, settled=True)  # what it finishes is not the export's to write
     read_decision(where, check_name(name))  # a mistyped name gets no lock
-    choose_format = partial(
-        chosen_format,
-        storage,
-        top,
-        codec=codec,
-        size=size,
-        fps=fps,
-        even_motion=even_motion,
-        header_crop=header_crop,
-        quality=quality,
-    )
+    if lengths and not buckets:
+        raise DatasetError("--frames needs --buckets, or --for TRAINER")
+    if buckets and (header_crop or codec not in (None, "h264")):
+        raise DatasetError("--buckets re-encodes every clip as H.264; leave out --codec and --header-crop")
+
+    def choose_format() -> OutputFormat:
+        chosen = partial(chosen_format, storage, top, header_crop=header_crop, quality=quality)
+        if buckets:
+            check_video(OutputFormat("h264", size, fps, even_motion))
+            largest = (size[0], size[1]) if size else LARGEST
+            ask_for_buckets(storage, top, Buckets(largest, fps, even_motion, tuple(sorted(lengths or ()))), renew=renew)
+            return chosen(codec="auto", size=None, fps=None, even_motion=False)
+        video = chosen(codec=codec, size=size, fps=fps, even_motion=even_motion)
+        if buckets is False or codec or size or fps or header_crop:
+            record_buckets(storage, top, None)
+        return video
+
     write = partial(_export, where, name, ShardLimits(shard_bytes, shard_clips), layout, choose_format, verify, show)
     return as_owner_of_export(storage, name, partial(write, columns=columns, renew=renew), wait=wait)
 
@@ -187,6 +198,9 @@ def _export(
     append = appends(storage, name, layout)
     limits = rendering_limits(where)
     video = choose_format()
+    if buckets := recorded_buckets(storage, top):
+        buckets = plans.fit(buckets)
+        record_buckets(storage, top, buckets)
     folders = {split: folder_of(name, split) for split in plans.splits}
     versions, every_folder = Versions(storage, name), (top, *(f"{top}/{split}" for split in SPLITS))
     if not total and any(file.endswith(".tar") for folder in every_folder for file in storage.list(folder)):
@@ -218,6 +232,7 @@ def _export(
 
     copies = (
         limit_of(decision) is None
+        and buckets is None
         and replace(video, quality=AS_STORED.quality) in (FOR_SHARDS, AS_STORED)
         and not plans.survey.is_any_rendered
     )
@@ -225,7 +240,7 @@ def _export(
         planned = {}
         # All are planned before any is written: the decision may be saved again meanwhile.
         for split, plan in plans.splits.items():
-            format = plans.sample_format(split, video, append)
+            format = plans.sample_format(split, video, append, buckets)
             planned[split] = plan.shards(format, shard_limits, verify, encodes=not copies)
         if made_from(storage, name) != state:  # the plan may be of neither, which matters once the change is undone
             state = {}
@@ -293,12 +308,6 @@ def _export(
         one | {key: f"{split}/{one[key]}" for key in ("url", "index")} for split in splits for one in shards[split]
     ]
     return summary(listed, done.errors) | {"version": version, "splits": indexes} | warned
-
-
-def validation_fraction(decision: Mapping[str, Any]) -> float:
-    """Return the fraction of the videos that a decision holds out."""
-    split = decision["rules"].get(SPLIT)
-    return float(read_share(split["rule"]["fraction"], SPLIT)) if split else 0.0
 
 
 @contextmanager

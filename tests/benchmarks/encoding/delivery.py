@@ -19,7 +19,7 @@ from PIL import Image
 import clipmill
 from curation.clips.delivery import Box
 from curation.video.color import interpreted
-from pipelines.trainers import sizes
+from pipelines.export import sizes
 from tests.benchmarks.harness import new_parser, of_command
 
 CLIPS = 20  # the first by id, which is a hash

@@ -18,7 +18,7 @@ from curation.clips._delivered_frames import interpolate
 from curation.clips.clip import Stretch
 from curation.video.frames import FilmFrames
 from curation.video.probe import probe
-from pipelines.trainers.sizes import best
+from pipelines.export.sizes import best
 from tests.benchmarks.harness import new_parser, timed
 from tests.curation.clips.deliveries import retimed
 

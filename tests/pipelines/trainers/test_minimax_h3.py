@@ -17,8 +17,8 @@ from click.testing import CliRunner
 
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.commands.main import main
+from pipelines.export import lengths
 from pipelines.spec.changes import job_models
-from pipelines.trainers import lengths
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.run import Order, export_for, preview
 from pipelines.trainers.target import Bucket

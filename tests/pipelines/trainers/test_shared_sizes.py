@@ -15,10 +15,10 @@ from curation.clips.delivery import Box
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.choices import corrections
-from pipelines.trainers import sizes
+from pipelines.export import sizes
+from pipelines.export.sizes import Shape, Sizing
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.run import Order, export_for, preview
-from pipelines.trainers.sizes import Shape, Sizing
 from tests.pipelines.decisions import decide
 from tests.sweeps import with_long
 from tests.synthetic import Row, make_dataset, mp4

@@ -19,7 +19,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pipelines.catalog.dataset import Dataset, DatasetError
-from pipelines.trainers import lengths, sizes
+from pipelines.export import lengths, sizes
 from pipelines.trainers.formats.all import TRAINERS
 from pipelines.trainers.run import Order, export_for, preview
 from pipelines.trainers.target import MODELS, WAN

@@ -6,15 +6,14 @@ learns long motion only from long clips. A few lengths are enough: each is one m
 
 import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import accumulate, combinations, pairwise
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
 from curation.clips.clip import Stretch
 from curation.scorers.transcript.writing import clip_transcript
-from pipelines.trainers.target import Model
 
 MOST = 3
 """Lengths that are chosen unless others are asked for."""
@@ -22,6 +21,18 @@ _REACH = 0.1  # of the clips must be as long as the longest length, so that its 
 
 Lengths = tuple[int, ...]
 """In frames, rising."""
+
+
+class Model(Protocol):
+    """What takes the clips."""
+
+    @property
+    def lengths(self) -> Sequence[int]:
+        """Those to choose from, rising."""
+
+
+Cut = Callable[[int, Lengths], list[int]]
+"""Gives the lengths of a clip's pieces, as `pack` does."""
 
 
 def pack(frames: int, lengths: Lengths) -> list[int]:
@@ -39,12 +50,12 @@ def placed(pieces: Sequence[int], frames: int) -> tuple[Stretch, ...]:
     return tuple(Stretch(shift + start, length) for start, length in zip(edges, pieces, strict=False))
 
 
-def kept(clips: Counter[int], lengths: Lengths) -> int:
+def kept(clips: Counter[int], lengths: Lengths, cut: Cut = pack) -> int:
     """Frames that these lengths keep. `clips`: how many clips there are of each number of frames."""
-    return sum(number * sum(pack(frames, lengths)) for frames, number in clips.items())
+    return sum(number * sum(cut(frames, lengths)) for frames, number in clips.items())
 
 
-def choose(clips: Counter[int], model: Model, most: int = MOST) -> Lengths:
+def choose(clips: Counter[int], model: Model, most: int = MOST, cut: Cut = pack) -> Lengths:
     """Up to `most` lengths that fit these clips: the longest that enough of them reach, and those that lose least.
 
     Of two sets that keep the same to a hundredth of the footage, that with fewer lengths, then that with longer ones.
@@ -52,7 +63,7 @@ def choose(clips: Counter[int], model: Model, most: int = MOST) -> Lengths:
     total = sum(frames * number for frames, number in clips.items())
     return max(
         (chosen for number in range(1, most + 1) for chosen in _sets(clips, model, number)),
-        key=lambda lengths: (round(100 * kept(clips, lengths) / max(1, total)), -len(lengths), lengths[::-1]),
+        key=lambda lengths: (round(100 * kept(clips, lengths, cut) / max(1, total)), -len(lengths), lengths[::-1]),
     )
 
 
@@ -69,7 +80,7 @@ def _sets(clips: Counter[int], model: Model, number: int) -> list[Lengths]:
     """The sets of so many lengths with the longest one that enough clips reach."""
     allowed = model.lengths
     reached = [n for n in allowed if sum(k for frames, k in clips.items() if frames >= n) >= _REACH * clips.total()]
-    longest = max(reached, default=model.shortest)
+    longest = max(reached, default=allowed[0])
     shorter = [length for length in allowed if length < longest]
     return [(*others, longest) for others in combinations(shorter, number - 1)]
 
