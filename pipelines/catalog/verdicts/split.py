@@ -88,7 +88,7 @@ def fraction_for(scores: Snapshot, wanted: int, by: str | None, keeps: ClipSet, 
         fraction = _shortest_between(draws[number - 1], draws[number])
         staying = draws_among(
             keeps - leaking(scores, Split(fraction, by), eligible)
-        )  # without copies of training clips
+        )  # copies are dropped
         lacking = wanted - int(np.count_nonzero(staying < float(fraction)))
         if lacking <= 0:
             break
