@@ -129,7 +129,7 @@ DERIVED = (
            inputs=("media_size", "width", "height", "frames"), formula=_bits_per_pixel),
     Column("crop_loss", "number", "fraction", "how much of the image the crop removes, not counting black bars", "low",
            inputs=("crop_area", "picture_area", "manual_left"), formula=_automatic_loss,
-           words=Words("area cropped off", high="overlay cannot be cropped")),
+           words=Words("area cropped off", high="crop removes too much")),
     Column("trim_loss", "number", "fraction", "how much of the clip's duration `crop: auto` trims off", "low",
            inputs=("duration_s", "clean_start_s", "clean_end_s"), formula=_trim_loss,
            words=Words("time trimmed off", high="too much trimmed off")),

@@ -18,7 +18,7 @@ class Continuity(BuiltIn):
             "0 to 1",
             "confidence that no cut or transition is inside",
             "high",
-            words=Words("continuity", low="cut or transition inside"),
+            words=Words("continuity", low="more than one shot"),
         ),
     )
 

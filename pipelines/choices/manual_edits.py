@@ -213,7 +213,7 @@ def choose(dataset: Dataset, scores: Snapshot, name: str, choices: Mapping[str, 
         restate(dataset, DECISION + name, choices.keys())
         drops = {key: "" for key in choices if before[key] == "drop"}
         drops |= {key: choice for key, choice in choices.items() if choice == "drop"}
-        for later in later_stages(dataset, scores, name) if drops else ():
+        for later in later_stages(dataset, name) if drops else ():
             warning = "; ".join(filter(None, [warning, choose(dataset, scores, later, drops).warning]))
         kept = [clip_id for clip_id, choice in choices.items() if choice == "keep"]
         if kept and (pruned := count_pruned(open_catalog(dataset).edits.refresh(), kept)):

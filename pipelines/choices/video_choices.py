@@ -78,7 +78,7 @@ def choose_videos(dataset: Dataset, clip_ids: Sequence[str], decision: str, choi
         ids = clips_of_videos(catalog.edits.refresh(), clip_ids)
         _, before = manual_edits.with_manual(rules, dict.fromkeys(ids, choice))  # refuses too many
         fields = {DECISION + name: choice or None}
-        for later in later_stages(dataset, scores, name) if "drop" in (choice, *before.values()) else ():
+        for later in later_stages(dataset, name) if "drop" in (choice, *before.values()) else ():
             fields[DECISION + later] = choice if choice == "drop" else None
         action = f"{choice or 'reset'} in decision {name}"
         return clip_changes.choose_for_videos(dataset, action, ids, fields)

@@ -116,7 +116,7 @@ def _print_versions(versions: Versions) -> None:
 # ----------------------------------------------------------------------------------------------------------------------
 # The options of `clipmill export`, grouped by its two jobs: shards, and a trainer's folder.
 
-_FOR_BOTH = {"name", "address", "size", "even_motion", "columns", "renew"}
+_FOR_BOTH = {"name", "address", "size", "frames", "even_motion", "columns", "renew"}
 
 
 def only_for_shards(command: click.Command) -> set[str]:

@@ -217,6 +217,7 @@ def run(spec: Spec, address: str | None, work: Callable[..., Dataset] | None = N
     """
     from curation.storage.store_cache import as_listed
     from pipelines.api.whole_job import curate
+    from pipelines.catalog.dataset import Dataset
     from pipelines.catalog.decisions.files import read_decision
     from pipelines.catalog.queries.preset_preview import clean_preview, tier_lines
     from pipelines.commands._header_crop_advice import header_crop_lines
@@ -224,6 +225,7 @@ def run(spec: Spec, address: str | None, work: Callable[..., Dataset] | None = N
     from pipelines.job.status.progress import retry_advice, source_totals, summary, total_failure
     from pipelines.job.status.summary import (
         already_cut_lines,
+        delivery_lines,
         dropped_lines,
         failed_everywhere,
         failed_scores,
@@ -232,6 +234,7 @@ def run(spec: Spec, address: str | None, work: Callable[..., Dataset] | None = N
         lost_footage_lines,
         no_clip_lines,
         nothing_kept_lines,
+        stock_of,
     )
     from pipelines.report.costs import disk_use, read_cpu_time
 
@@ -240,6 +243,7 @@ def run(spec: Spec, address: str | None, work: Callable[..., Dataset] | None = N
     for line in spec.notes():
         note(line)
     with running(kept=f"; {KEPT}") as show, naming_odd_spaces(spec.input.uris, Refused):
+        before = stock_of(Dataset(spec.output), spec.decision.name) if add else None
         dataset = work(spec, address, show)
     click.get_current_context().with_resource(as_listed())
     console = Console(highlight=False, markup=False, emoji=False)
@@ -263,6 +267,7 @@ def run(spec: Spec, address: str | None, work: Callable[..., Dataset] | None = N
             already_cut_lines(dataset, spec),
             dropped_lines(dataset, spec.decision.name),
             nothing_kept_lines(dataset, spec.decision.name),
+            delivery_lines(before, before and stock_of(dataset, spec.decision.name)),
             tier_lines(dataset) if decided["rules"] else [],
             header_crop_lines(dataset, spec, sources),
         ),

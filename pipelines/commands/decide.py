@@ -220,16 +220,24 @@ def as_table(summary: dict[str, Any], known: Sequence[Score] = ()) -> str:
         lines.append(f"  {words}")
     if words := repair_words(summary):
         lines.append(f"  on export: {words}")
-    rows = [
-        (count(rule["clips"]["dropped_alone"]), name, score, _rule_and_bound(rule), _unscored_words(rule))
-        for score, name in recorded_filters(summary, known).items()
-        if score not in (BY_HAND.name, BALANCE, SPLIT) and (rule := summary["rules"][score])
-    ]
+    rows, idle = [], []
+    for score, name in recorded_filters(summary, known).items():
+        rule = summary["rules"][score]
+        if score in (BY_HAND.name, BALANCE, SPLIT):
+            continue
+        if rule["clips"]["dropped_alone"] or rule["clips"]["unscored"]:
+            rows.append(
+                (count(rule["clips"]["dropped_alone"]), name, score, _rule_and_bound(rule), _unscored_words(rule))
+            )
+        else:
+            idle.append(score)
     if rows:
         rows.insert(0, ("drops", "filter", "score", "rule", "not scored"))
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         for clips, *others in rows:
             lines.append("  ".join(["", clips.rjust(widths[0]), *map(str.ljust, others, widths[1:])]).rstrip())
+    if idle:
+        lines.append(f"  {counted(len(idle), 'filter')} dropped nothing; see decisions/{summary['name']}.yaml")
     for name, stopped in summary["gates"].items():
         lines.append(f"  gate {name}: {counted(stopped, 'clip')}")
     return "\n".join([*lines, *_sampling.lines(summary)])

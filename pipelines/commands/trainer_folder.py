@@ -47,13 +47,13 @@ _OPTIONS = {
         "--trigger", default="", metavar="WORD", help="Prefix for every caption that lacks it; replaces [trigger]."
     ),
     "frames": click.option(
-        "--frames", metavar="N,N,...", help="Clip lengths in frames [default: those that fit, of 2 s or more]."
+        "--frames", metavar="N,N,...", help="With --for or --buckets: clip lengths in frames [default: those that fit]."
     ),
     "size": click.option(
         "--size",
         metavar="WxH",
         help="Shards: scale and crop every clip to this size. "
-        "With --for: maximum frame area [default: the model's size].",
+        "With --for or --buckets: maximum frame area [default: the model's size, or 1920x1080].",
     ),
     "exact_size": click.option(
         "--exact-size", metavar="WxH", help="Crop every clip to this size, and leave out smaller ones."
@@ -84,7 +84,7 @@ _OPTIONS = {
     ),
     "dry_run": click.option("--dry-run", is_flag=True, help="Show the buckets, and write nothing."),
 }
-ONLY_FOR_TRAINERS = _OPTIONS.keys() - {"size", "even_motion"}
+ONLY_FOR_TRAINERS = _OPTIONS.keys() - {"size", "even_motion", "frames"}
 
 
 def options(command: Callable[..., None]) -> Callable[..., None]:
@@ -123,7 +123,7 @@ def run(dataset: Dataset, name: str, chosen: dict[str, Any]) -> None:
         model=chosen["model"],
         caption=chosen["caption"],
         trigger=chosen["trigger"],
-        lengths=_numbers(chosen["frames"]),
+        lengths=parse_lengths(chosen["frames"]),
         size=parse_size(chosen["size"]),
         even_motion=chosen.get("even_motion", False),
         batch_size=chosen.get("batch_size"),
@@ -195,7 +195,7 @@ def _outcome(written: Written, folder: str) -> str:
     return ", ".join(said)
 
 
-def _numbers(text: str | None) -> tuple[int, ...] | None:
+def parse_lengths(text: str | None) -> tuple[int, ...] | None:
     if text is None:
         return None
     if not re.fullmatch(r"\d+(,\d+)*", text):

@@ -34,7 +34,7 @@ class Damage(Inspection):
             unit="fraction of the side",
             doc="resolution that the image really has",
             better="high",
-            words=Words("real scale", low="enlarged or soft"),
+            words=Words("real scale", low="little real detail"),
         ),
         Column(
             "block_damage",

@@ -34,6 +34,7 @@ _ALIGNED_TIMES, _ALIGNED_SIDE = 9, 6  # a part of a clip has fewer coefficients 
 _OFFSETS = 41
 _SAMPLES = 24
 _MIN_OVERLAP = 0.7  # of the shorter clip to be compared, and of the longer one to be a copy
+_EXCERPT = 0.9  # of the shorter clip, which is then a copy however little of the longer one it shows
 _SIMILAR_IMAGE, _SAME_IMAGE = 0.7, 0.85  # before and after the clips are aligned in time
 _SAME_CHANGE = 0.92
 _STILL = 0.5  # levels of change, below which much of it is coding noise
@@ -84,7 +85,7 @@ def signature(
 def similarity(first: np.ndarray, second: np.ndarray) -> float:
     """Return `CERTAIN` to 1 for the signatures of copies, and 0 for those of different footage.
 
-    It is `COPY` if one clip is only a part of the other, or if too little moves to tell a copy from another take.
+    It is `COPY` if each clip has footage that the other lacks, or if too little moves to tell a copy from another take.
     """
     found = _agreement(first, second)
     is_still = all(np.linalg.norm(_video(each)[1:]) < _STILL for each in (first, second))
@@ -93,7 +94,9 @@ def similarity(first: np.ndarray, second: np.ndarray) -> float:
     are_version_2 = first[_MARK] < 0 and second[_MARK] < 0
     if are_version_2 and (found.background < _SAME_BACKGROUND or _differ_in_hue(first, second)):
         return 0.0
-    return float(np.interp(found.change, (_SAME_CHANGE, 1), (CERTAIN, 1))) if found.overlap >= _MIN_OVERLAP else COPY
+    shorter_s, longer_s = sorted((float(first[KEY_SIZE]), float(second[KEY_SIZE])))
+    is_copy = found.overlap >= _MIN_OVERLAP or found.overlap * longer_s >= _EXCERPT * shorter_s
+    return float(np.interp(found.change, (_SAME_CHANGE, 1), (CERTAIN, 1))) if is_copy else COPY
 
 
 def _moving_color(frames: NDArray[np.uint8]) -> complex:

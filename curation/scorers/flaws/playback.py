@@ -20,7 +20,7 @@ class Playback(Inspection):
             "fraction of the frames",
             "frames that are shown again: a freeze frame, a boomerang or a loop",
             "low",
-            words=Words("replayed frames", high="frozen, reversed or looped"),
+            words=Words("replayed frames", high="replayed frames"),
         ),
         Column(
             "flicker",
@@ -34,7 +34,7 @@ class Playback(Inspection):
             "ratio",
             "how much faster the first or last half second changes than the interior",
             "low",
-            words=Words("change at the ends", high="begins or ends in a transition"),
+            words=Words("change at the ends", high="transition at an end"),
         ),
     )
 

@@ -102,7 +102,7 @@ class Overlays(Inspection):
             "area under a logo, watermark or subtitle",
             "low",
             beside=(_BOXES,),
-            words=Words("area of logos and subtitles", high="logo or subtitles before cropping"),
+            words=Words("area of logos and subtitles", high="large overlay before cropping"),
         ),
         Column(
             "overlay_left",
@@ -112,7 +112,7 @@ class Overlays(Inspection):
             "low",
             words=Words(
                 "logo or subtitles",
-                high="logo or subtitles",
+                high="overlay remains",
                 about="how likely a logo or subtitles remain after the crop, 0 to 1",
             ),
         ),

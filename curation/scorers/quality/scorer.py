@@ -35,7 +35,7 @@ class Quality(Inspection):
             "exposure",
             doc="0 for an all-black or all-white image, up to 1",
             better="high",
-            words=Words("exposure", low="too dark or too bright"),
+            words=Words("exposure", low="poorly exposed"),
         ),
         Column(
             "graphics",

@@ -47,8 +47,8 @@ def _tier(dataset: Dataset, scores: Snapshot, preset: str) -> Tier:
     decision = saved_name(dataset, preset)
     is_name_taken = decision == preset and not _has_filters(read_decision(dataset, preset), rules, scores)
     if decision is None or is_name_taken:
-        alike = tier_decisions(dataset, scores, preset) if preset in presets.LATER_STAGES else []
-        decision = next((name for name in alike if _has_filters(read_decision(dataset, name), rules, scores)), None)
+        others = tier_decisions(dataset, preset)
+        decision = next((name for name in others if _has_filters(read_decision(dataset, name), rules, scores)), None)
     if decision:
         record = read_decision(dataset, decision)
     else:

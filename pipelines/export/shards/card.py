@@ -8,11 +8,15 @@ import hashlib
 import html
 import json
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import batched, pairwise
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+import pyarrow.parquet as pq
 import yaml
 
 from curation.clips.mask import MASK
@@ -20,11 +24,15 @@ from curation.data_files import read_yaml
 from curation.dataset.schema import BY_HAND, scores_of
 from curation.dataset.shard_listing import inside, shard_id, version_of
 from curation.fetch.content_credentials import SOURCE_TYPE
+from curation.rules import presets
+from curation.rules.columns import BUILT_IN
 from curation.rules.repairs import masks_overlays
+from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
 from curation.url_secrets import without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.audit import Audit, audit_lines
+from pipelines.catalog.decisions.tiers import tier_of
 from pipelines.catalog.inputs import read_job_inputs
 from pipelines.catalog.rows.journal import Edits
 from pipelines.catalog.rows.parts import ClipPart
@@ -47,6 +55,20 @@ _HEADER_CROPS = (
     "and subtitles, are still in these files.** Decode them on a CPU: GPU decoders may ignore the crop."
 )
 _MOST_LICENSES = 50
+_MOST_VALUES = 10
+_LENGTHS_S = (2, 4, 8, 16, 32)
+_DISTRIBUTED = ["width", "height", "rate_fps", "duration_s"]
+_TIERS = "## Tier"
+_ADDED_KEYS = {
+    "caption": "the text of the .txt file",
+    "caption_edited": "a manual or imported caption, which replaces the others",
+    "transcript_edited": "a manual transcript, which replaces the model's",
+    "decision": "the saved filters that kept the clip",
+    "crop_box": "left, top, width and height of the clip in the video's frame, in pixels",
+    "header_crop": "whether the cropped pixels are still in the file",
+    "shard_format": "the codec, size and rate that the export asked for",
+    MASK: "boxes of remaining overlays, to leave out of the loss",
+}
 _SHARDS_AT_ONCE = 256
 _SIZES = ("n<1K", "1K<n<10K", "10K<n<100K", "100K<n<1M", "1M<n<10M", "10M<n<100M", "100M<n<1B", "1B<n<10B")
 _HUB_LICENSES = re.compile(r"cc-by(-nc)?(-sa|-nd)?-4\.0|cc-by(-nc|-sa|-nc-sa|-nc-nd)?-3\.0|cc0-1\.0|apache-2\.0|mit")
@@ -138,12 +160,18 @@ def write_card_of(
         _table(("Split", *_TOTALS), map(_totals, splits)),
         '```python\nfrom datasets import load_dataset\n\nclips = load_dataset("THIS_FOLDER", streaming=True)\n```',
         "Reading a row decodes its video, which needs `torchcodec`. With `.decode(False)`, a split gives bytes.",
+        "## Sizes, lengths and rates",
+        *_distributions(storage, folder, filled),
+        *_tier(decision, texts.get(target, "")),
         "## Licenses",
         *_licenses(licenses),
         *_source_types(by_source_type(everything)),
         "## Models",
         "Scores and captions were computed by these models and methods, and can be wrong.",
         _table(("Model", "Columns"), ((model, ", ".join(names)) for model, names in sorted(models.items()))),
+        "## Columns",
+        "The keys of each clip's `.json`. Sizes and times are those of the clip in the shards.",
+        _table(("Key", "Unit", "Meaning"), map(_meaning, keys)),
         _FILTERS,
         filters,
     ]
@@ -151,6 +179,65 @@ def write_card_of(
     storage.write(f"{folder}/{target}", _signed(text + "\n\n").encode())
     if target == CARD:
         storage.remove(f"{folder}/{BESIDE}")
+
+
+def _distributions(storage: Storage, export: str, splits: Iterable[str]) -> list[str]:
+    """Return a table each of the sizes, lengths and rates that the shards' indexes state."""
+
+    def read(name: str) -> pa.Table:
+        return pq.ParquetFile(arrow_file(storage.read(name))).read(_DISTRIBUTED, use_threads=False)
+
+    sizes, lengths, rates = Counter[str](), Counter[int](), Counter[str]()
+    for names in batched(_index_files(storage, export, splits), _SHARDS_AT_ONCE, strict=False):
+        try:
+            clips = pa.concat_tables(storage.each(read, names), promote_options="default").select(_DISTRIBUTED)
+        except KeyError, ValueError:  # of an early release, or damaged
+            return ["Export again to list them."]
+        for row in clips.group_by(["width", "height", "rate_fps"]).aggregate([([], "count_all")]).to_pylist():
+            sizes[f"{row['width']}x{row['height']}"] += row["count_all"]
+            rates[f"{row['rate_fps'] or 0:.4g}"] += row["count_all"]
+        lengths.update(np.searchsorted(_LENGTHS_S, clips["duration_s"].to_numpy(), "right").tolist())
+    ranges = [
+        f"under {_LENGTHS_S[0]} s",
+        *(f"{a} to {b} s" for a, b in pairwise(_LENGTHS_S)),
+        f"from {_LENGTHS_S[-1]} s",
+    ]
+    return [
+        _table(("Size", "Clips"), _most_common(sizes)),
+        _table(("Length", "Clips"), ((ranges[place], f"{clips:,}") for place, clips in sorted(lengths.items()))),
+        _table(("Frames per second", "Clips"), _most_common(rates)),
+    ]
+
+
+def _most_common(counts: Counter[str]) -> list[tuple[str, str]]:
+    ordered = sorted(counts.items(), key=lambda each: (-each[1], each[0]))
+    rows, others = ordered[:_MOST_VALUES], ordered[_MOST_VALUES:]
+    if others:
+        rows.append((f"{len(others):,} others", sum(clips for _, clips in others)))
+    return [(value, f"{clips:,}") for value, clips in rows]
+
+
+def _tier(decision: dict[str, Any] | None, former_card: str) -> list[str]:
+    """Return the section on the clips' tier, if they are of one. Without `decision`, it stays."""
+    if decision is None:
+        return re.findall(rf"{_TIERS}\n\n.*?(?=\n\n## )", former_card, re.DOTALL)
+    tier = tier_of(decision)
+    if tier is None:
+        return []
+    return [
+        _TIERS,
+        f"These clips are of the tier `{tier}`, for {presets.TIERS[tier]}. `clean` repairs what it can, and `finetune` "
+        "is the part of it about which no score leaves a doubt.",
+    ]
+
+
+def _meaning(key: pa.Field) -> tuple[str, str, str]:
+    about = {name.decode(): text.decode() for name, text in (key.metadata or {}).items()}
+    score = BUILT_IN.get(key.name)
+    meaning = (
+        _ADDED_KEYS.get(key.name) or about.get("doc") or (score.doc if score else "given with the videos or joined")
+    )
+    return key.name, about.get("unit", ""), meaning
 
 
 def _signed(text: str) -> str:
@@ -263,9 +350,12 @@ def override_of(edited_card: str, current: dict[str, Any]) -> bytes:
 
 def stored_version(storage: Storage, export: str, splits: Iterable[str]) -> str:
     """Return the version of the shards that an export's folder has now."""
+    return version_of(storage.each(lambda name: shard_id(storage.read(name)), _index_files(storage, export, splits)))
+
+
+def _index_files(storage: Storage, export: str, splits: Iterable[str]) -> list[str]:
     folders = [inside(export, split) for split in splits]
-    names = [f"{each}/{name}" for each in folders for name in storage.list(each) if re.fullmatch(_INDEX, name)]
-    return version_of(storage.each(lambda name: shard_id(storage.read(name)), names))
+    return [f"{each}/{name}" for each in folders for name in storage.list(each) if re.fullmatch(_INDEX, name)]
 
 
 def _feature(kind: pa.DataType) -> dict[str, Any]:

@@ -154,6 +154,8 @@ def export(
     read_decision(where, check_name(name))  # a mistyped name gets no lock
     if lengths and not buckets:
         raise DatasetError("--frames needs --buckets, or --for TRAINER")
+    if lengths and min(lengths) < 1:
+        raise DatasetError("--frames: a clip has at least one frame")
     if buckets and (header_crop or codec not in (None, "h264")):
         raise DatasetError("--buckets re-encodes every clip as H.264; leave out --codec and --header-crop")
 

@@ -3,7 +3,7 @@
 import shlex
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import pyarrow.compute as pc
 from rich.table import Table
@@ -14,12 +14,14 @@ from curation.errors import NO_AUDIO
 from curation.fetch.member import file_name
 from curation.plural import plural
 from curation.rules import presets
+from curation.rules.sampling_rules import COPIES
 from curation.scorers.captions.caption_flaws import BAD_ANSWERS
 from curation.scoring.column import NON_FINITE
-from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.cache import open_catalog
 from pipelines.catalog.queries.preset_preview import commands_for_preset
+from pipelines.catalog.scores.trims import recorded_yield_s
 from pipelines.catalog.statistics.filters import drops
 from pipelines.catalog.statistics.flawed_captions import COUNTED_COLUMNS, count_flaws, flaw_rows, without_answers
 from pipelines.catalog.verdicts.outcome import judge
@@ -52,6 +54,50 @@ def dropped_lines(dataset: Dataset, decision: str) -> list[str]:
         *(f"  {count(each.clips):>6}  {each.words}" for each in found),
         f"See them, and keep or correct any: clipmill dashboard {shlex.quote(str(dataset))}",
     ]
+
+
+class Stock(NamedTuple):
+    """What a dataset has at one moment. `copies` are the clips that its job's decision drops as such."""
+
+    videos: int
+    repeated_videos: int
+    clips: int
+    copies: int
+    usable: int
+    usable_s: float
+
+
+def stock_of(dataset: Dataset, decision: str) -> Stock | None:
+    """Return None if the dataset has no such decision yet."""
+    try:
+        record = read_decision(dataset, decision)
+    except DatasetError:
+        return None
+    videos = repeated = 0
+    for rows in dataset.source_parts(["duplicate_of"]):
+        videos += len(rows)
+        repeated += pc.count(rows["duplicate_of"]).as_py()
+    copies = record["rules"][COPIES]["clips"]["dropped_alone"] if COPIES in record["rules"] else 0
+    clips = record["clips"]
+    return Stock(videos, repeated, clips["candidates"], copies, clips["kept"], recorded_yield_s(record))
+
+
+def delivery_lines(before: Stock | None, after: Stock | None) -> list[str]:
+    """What an addition has brought. A better copy that replaces an earlier clip counts as a copy."""
+    if before is None or after is None:
+        return []
+    gain = Stock._make(now - then for then, now in zip(before, after, strict=True))
+    if gain.videos <= 0:
+        return ["This delivery has no new video."]
+    repeated = f", of which {count(gain.repeated_videos)} repeat another file" if gain.repeated_videos else ""
+    rows = {
+        "new clips": gain.clips,
+        "copies of other clips": gain.copies,
+        "dropped by filters": gain.clips - gain.copies - gain.usable,
+        f"usable ({clock(max(0.0, gain.usable_s))})": gain.usable,
+    }
+    lines = [f"  {count(clips):>6}  {words}" for words, clips in rows.items()]
+    return [f"This delivery has {plural(gain.videos, 'video')}{repeated}:", *lines]
 
 
 def nothing_kept_lines(dataset: Dataset, decision: str) -> list[str]:

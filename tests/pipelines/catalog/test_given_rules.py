@@ -57,7 +57,7 @@ def test_the_command_extends_a_preset_and_warns_when_rules_are_lost(clips, tmp_p
         (tmp_path / "rules.yaml").write_text(text)
         return CliRunner().invoke(main, ["decide", clips.path, "--rules", str(tmp_path / "rules.yaml"), *options])
 
-    wanted = {"crop": "auto", "crop_loss": {"max": 0.4}, "black": {"max": 0.1}, "frames": {"min": 2}}
+    wanted = BASE | {"black": {"max": 0.1}, "frames": {"min": 2}}
     wanted |= {"text_area": {"max": 0.2}, "motion.coarse": {"min": 0.01}}
     assert decide("{extends: clean, frames: {min: 2}}", "--name", "a").stderr == ""
     assert decide("frames: {min: 2}", "--preset", "clean").stderr == ""

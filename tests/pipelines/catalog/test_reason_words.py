@@ -29,7 +29,7 @@ def test_every_kind_of_reason_has_words(reason: str, words: str) -> None:
 
 
 def test_the_reasons_of_a_clip_are_one_line() -> None:
-    assert reasons_words(["crop_loss above", "title_card above"]) == "title card, overlay cannot be cropped"
+    assert reasons_words(["crop_loss above", "title_card above"]) == "title card, crop removes too much"
     assert reasons_words(["inset unscored", "shake above", "black unscored"]) == "shaky camera, 2 scores missing"
 
 

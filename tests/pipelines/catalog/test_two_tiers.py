@@ -68,7 +68,7 @@ def test_the_papers_percentages_and_those_of_a_saved_decision_stay_of_all_clips(
     assert kept(clips, clips.decide("paper", "paper")["name"]) == list(CLEAN[4:])
     assert AMONG not in clips.decide("paper-exact", "exact")
     assert kept(clips, "exact") == list(range(6, 24))
-    clips.decide({"crop": "auto", "black": {"max": 0.1}, "motion.coarse": QUARTER}, "saved")
+    clips.decide({"extends": "none", "crop": "auto", "black": {"max": 0.1}, "motion.coarse": QUARTER}, "saved")
     assert numbers(clips.filter({"extends": "saved", "width": {"min": 1}})) == kept(clips, "saved") == list(CLEAN)
 
 

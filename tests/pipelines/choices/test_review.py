@@ -72,7 +72,7 @@ def test_a_box_follows_a_split_into_the_shards(out, clips):
 def test_a_box_that_no_crop_removes_is_masked_or_drops_its_clip_until_it_is_removed(out, clips):
     clips.decide({"overlay_left": {"max": 0.6}, "crop": "auto", "overlays": "mask"}, "masks")
     clip_id = ids(clips)[0]
-    assert "1 dropped (overlay cannot be cropped)" in edit("overlay", out, "0.4,0.4,0.6,0.6", clip_id).output
+    assert "1 dropped (crop removes too much)" in edit("overlay", out, "0.4,0.4,0.6,0.6", clip_id).output
     assert len(clips.decision("masks")[clip_id].delivery.mask) == 1
     assert "1 kept uncropped" in edit("overlay", out, "0,0,1,1", clip_id, "--remove").output
 

@@ -65,7 +65,7 @@ def test_the_queue_saves_answers_offers_the_video_and_resumes(laptop, address, o
     laptop.goto(f"{address}/d/{out.name}/review")
     first, lines = on_screen(laptop), laptop.locator("#review-lines")
     laptop.locator(".tile:visible").get_by_role("button", name="Keep").first.click()
-    expect(laptop.locator(".tile[data-state=keep]")).to_contain_text("kept by hand, despite: logo or subtitles")
+    expect(laptop.locator(".tile[data-state=keep]")).to_contain_text("kept by hand, despite: overlay remains")
     expect(laptop.locator("#review-offer")).to_contain_text("more dropped for the same reason")
     expect(laptop.locator(".tile[data-state=keep] .answers b")).to_have_text("Kept")
     expect(laptop.get_by_role("button", name="Box a false overlay")).to_be_visible()
