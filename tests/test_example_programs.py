@@ -49,11 +49,11 @@ def test_the_query_counts_the_kept_clips(run: Run, dataset: Path) -> None:
     assert re.search(rf"bikes\.mp4\W+{kept} ", run("duckdb_query.py", dataset, "default"))
 
 
-def test_the_loop_reads_every_clip_and_learns(run: Run, dataset: Path) -> None:
-    printed = run("webdataset_loop.py", dataset / "shards/default")
-    kept = len(clipmill.open(dataset, "default"))
-    first, _, last = map(float, re.findall(rf": {kept} clips, loss (\S+)", printed))
-    assert last < first
+def test_the_loader_gives_every_clip_in_a_batch_of_one_shape(run: Run, dataset: Path) -> None:
+    kept = clipmill.open(dataset, "default")
+    kept.write_shards(buckets=True, size=(96, 48))
+    shapes = re.findall(r"^\((\d+), \d+, \d+, \d+, 3\)", run("webdataset_loop.py", dataset / "shards/default"), re.M)
+    assert sum(map(int, shapes)) == len(kept)
 
 
 def test_the_model_finds_the_clip_that_it_was_not_trained_on(run: Run, dataset: Path) -> None:

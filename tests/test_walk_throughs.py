@@ -194,6 +194,27 @@ def test_the_example_programs(reader):
     assert (reader.folder / "datasets/by-http/shards/default/000000.tar").exists()
 
 
+def test_from_deliveries_to_training(reader):
+    films = reader.folder / "films"
+    write_films(films)
+    bunny = ["ffmpeg", "-v", "error", "-i", films / "bigbuckbunny.mp4"]
+    subprocess.run([*bunny, "-vf", "vflip", films / "upside-down.mp4"], check=True)  # so both sides have a large clip
+    deliveries = [{"bikes.mp4": "north", "bigbuckbunny.mp4": "north"}, {"upside-down.mp4": "south"}]
+    for number, suppliers in enumerate(deliveries, start=1):
+        folder = reader.folder / f"delivery-{number}"
+        folder.mkdir()
+        rows = ["file_name,supplier", *map(",".join, suppliers.items())]
+        (folder / "metadata.csv").write_text("\n".join(rows))
+        for name in suppliers:
+            (films / name).rename(folder / name)
+    printed = reader.follow_in_one_shell("first-week.md")
+    assert "This delivery has 1 video" in printed
+    assert len(list(reader.folder.glob("runs/three-stages/0*/metrics.jsonl"))) == 3
+    for tier in ("default", "finetune"):
+        assert json.loads((reader.folder / f"lab/shards/{tier}/train/index.json").read_text())["buckets"]
+    assert len((ROOT / "docs/first-week.md").read_text().split()) < 700
+
+
 def test_a_second_week(reader):
     printed = reader.follow_in_one_shell("second-week.md")
     assert "continuing without them" in printed

@@ -320,7 +320,7 @@ def _warn_if_outdated(dataset: Dataset, name: str) -> None:
     help="Further columns for each sample's JSON or for columns.csv: names, patterns such as 'flow_*', or none.  "
     "[default: as in the existing export]",
 )
-@click.option("--renew", is_flag=True, help="Give an existing export the keys, paths and clips of a new one.")
+@click.option("--renew", is_flag=True, help="Give an existing export the keys, paths, clips and buckets of a new one.")
 @click.option("--check", is_flag=True, help="Only compare the shards with the decision; exit code 1 if they differ.")
 @click.option("--update", is_flag=True, help="Export only if they differ, in their format. A new run does this itself.")
 @click.option("--versions", is_flag=True, help="Only list the versions of the shards, their sizes and who holds them.")

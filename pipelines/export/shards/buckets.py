@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from itertools import batched
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 
@@ -19,6 +19,7 @@ from curation.storage.storage import Storage
 from curation.stored_records import DamagedRecord, parse_record
 from pipelines.catalog.dataset import DatasetError
 from pipelines.export.lengths import Lengths, choose, pack
+from pipelines.export.shards.video_format import check_video
 from pipelines.export.sizes import Shape, Sizing
 
 BUCKETS = "buckets.json"
@@ -127,7 +128,7 @@ def recorded_buckets(storage: Storage, folder: str) -> Buckets | None:
     try:
         return parse_record(Buckets, storage.read(path), storage.url(path))
     except DamagedRecord as error:
-        raise DatasetError(f"{error}; export with --buckets --renew to replace it") from None
+        raise DatasetError(f"{error}; delete it, and export with --buckets") from None
 
 
 def record_buckets(storage: Storage, folder: str, buckets: Buckets | None) -> None:
@@ -137,8 +138,16 @@ def record_buckets(storage: Storage, folder: str, buckets: Buckets | None) -> No
         storage.write(f"{folder}/{BUCKETS}", (json.dumps(asdict(buckets)) + "\n").encode())
 
 
-def ask_for_buckets(storage: Storage, folder: str, asked: Buckets, *, renew: bool) -> None:
-    """Record what is asked. The buckets that were chosen for the same stay, unless they are to be renewed."""
-    before = None if renew else recorded_buckets(storage, folder)
-    if before is None or replace(before, lengths=(), sizes={}) != asked:
-        record_buckets(storage, folder, asked)
+def ask_for_buckets(storage: Storage, folder: str, changes: Mapping[str, Any], *, renew: bool) -> None:
+    """Record these fields of `Buckets`. If any differs, or with `renew`, the buckets are chosen anew.
+
+    Raises:
+        DatasetError: there can be no such buckets.
+    """
+    before = recorded_buckets(storage, folder)
+    asked = replace(before or Buckets(), **changes)
+    check_video(OutputFormat("h264", asked.largest, asked.fps, asked.even_motion))
+    if min(asked.asked_lengths, default=1) < 1:
+        raise DatasetError("--frames: a clip has at least one frame")
+    if renew or asked != before:
+        record_buckets(storage, folder, replace(asked, lengths=(), sizes={}))

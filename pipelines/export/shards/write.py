@@ -67,13 +67,13 @@ from pipelines.export.limits import rendering_limits
 from pipelines.export.shards._contents import models_by_column
 from pipelines.export.shards._plans import Plans, folder_of
 from pipelines.export.shards._shard import preserve_if_needed, write_shard
-from pipelines.export.shards.buckets import BUCKETS, LARGEST, Buckets, ask_for_buckets, record_buckets, recorded_buckets
+from pipelines.export.shards.buckets import BUCKETS, ask_for_buckets, record_buckets, recorded_buckets
 from pipelines.export.shards.card import NAMES as CARDS
 from pipelines.export.shards.card import OVERRIDE, write_card_of
 from pipelines.export.shards.keys import KEYS, record_keys
 from pipelines.export.shards.layout import GROUPS, MARKER, ShardLimits, appends, write_summary
 from pipelines.export.shards.named_versions import verify_versions
-from pipelines.export.shards.video_format import check_video, chosen_format, codec_warnings
+from pipelines.export.shards.video_format import chosen_format, codec_warnings
 from workers.tasks import each
 
 ERRORS: pa.Schema = pa.schema(
@@ -132,11 +132,11 @@ def export(
     `codec` (`h264` or `stored`), `size` (width, height), `fps`, `even_motion`: one format for all clips. What is not
     given stays, unless the codec is `auto`. If some readers cannot decode the clips, the result has `warnings`.
     `buckets`: give the clips of each shard one size and length. `size` then limits the area, and `lengths` are in
-    frames. None keeps the existing choice, unless another format is asked for.
+    frames. None keeps the existing choice, unless `codec` or `header_crop` asks for copies.
     `header_crop`: crop H.264 and HEVC clips in their headers, without re-encoding; None keeps the existing choice.
     `quality`: `source`, `high` or `compact`, of the clips that are encoded; None keeps the existing choice.
     `columns`: further ones for the samples' JSON, by name or pattern; None keeps the existing choice.
-    `renew`: give the JSON the keys that a new export would have, and relative paths.
+    `renew`: give the JSON the keys that a new export would have, and relative paths; choose the buckets anew.
     `verify`: read shards that are there against their checksums, and write those again that are damaged. Held
     versions are repaired from intact copies; if a shard has none, the result counts the `damaged_holds`.
     `show` is told after every shard and re-encoded clip. What it raises ends the export; the same call resumes it.
@@ -152,23 +152,22 @@ def export(
     check_is_dataset(where)
     open_for_reading(where, settled=True)  # what it finishes is not the export's to write
     read_decision(where, check_name(name))  # a mistyped name gets no lock
-    if lengths and not buckets:
-        raise DatasetError("--frames needs --buckets, or --for TRAINER")
-    if lengths and min(lengths) < 1:
-        raise DatasetError("--frames: a clip has at least one frame")
-    if buckets and (header_crop or codec not in (None, "h264")):
+    asked: dict[str, Any] = {"largest": size and (size[0], size[1]), "fps": fps, "even_motion": even_motion}
+    asked["asked_lengths"] = tuple(sorted(set(lengths or ())))
+    copies_clips = bool(header_crop) or codec not in (None, "h264")
+    if buckets and copies_clips:
         raise DatasetError("--buckets re-encodes every clip as H.264; leave out --codec and --header-crop")
 
     def choose_format() -> OutputFormat:
         chosen = partial(chosen_format, storage, top, header_crop=header_crop, quality=quality)
-        if buckets:
-            check_video(OutputFormat("h264", size, fps, even_motion))
-            largest = (size[0], size[1]) if size else LARGEST
-            ask_for_buckets(storage, top, Buckets(largest, fps, even_motion, tuple(sorted(lengths or ()))), renew=renew)
+        stays_bucketed = buckets is None and not copies_clips and storage.exists(f"{top}/{BUCKETS}")
+        if buckets or stays_bucketed:
+            ask_for_buckets(storage, top, {key: value for key, value in asked.items() if value}, renew=renew)
             return chosen(codec="auto", size=None, fps=None, even_motion=False)
+        if lengths:
+            raise DatasetError("--frames needs --buckets, or --for TRAINER")
         video = chosen(codec=codec, size=size, fps=fps, even_motion=even_motion)
-        if buckets is False or codec or size or fps or header_crop:
-            record_buckets(storage, top, None)
+        record_buckets(storage, top, None)
         return video
 
     write = partial(_export, where, name, ShardLimits(shard_bytes, shard_clips), layout, choose_format, verify, show)

@@ -232,7 +232,7 @@ SAVES = {
     "itself": lambda root, name: clipmill.open(root, name).filter({"height": {"min": 1080}}).save(name),
     "slice": lambda root, name: clipmill.open(root)[1:4].save(name),
     "another decision": lambda root, name: clipmill.open(root, "default").save(name),
-    "decide": lambda root, name: clipmill.open(root).decide({}, name),
+    "decide": lambda root, name: clipmill.open(root).decide("none", name),
     "rules": lambda root, name: run("decide", root, "--rules", rules_file(root, "width: {min: 1}"), "--name", name),
     "saved file": lambda root, name: run("decide", root, "--rules", root / "decisions/default.yaml", "--name", name),
     "preset": lambda root, name: run("decide", root, "--preset", "paper", "--name", name),
