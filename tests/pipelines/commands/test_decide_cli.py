@@ -141,7 +141,7 @@ def test_a_failure_leaves_the_decision_of_an_object_store(monkeypatch: pytest.Mo
     decide("memory://decided", {}, "kept")
     before = memory.cat("/decided/decisions/kept.parquet")
 
-    def broken(*_: Any) -> Any:
+    def broken(*_: Any, **__: Any) -> Any:
         raise MemoryError
         yield
 

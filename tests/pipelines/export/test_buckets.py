@@ -12,7 +12,6 @@ import clipmill
 from tests.pipelines.commands.test_decide_cli import run
 from tests.synthetic import make_dataset
 
-pytestmark = pytest.mark.quick
 SHAPES = [(128, 72, 20), (128, 70, 22), (128, 68, 37), (48, 80, 35), (128, 72, 10)]
 
 
