@@ -86,9 +86,7 @@ def fraction_for(scores: Snapshot, wanted: int, by: str | None, keeps: ClipSet, 
     fraction, number = Fraction(0), min(wanted, len(draws) - 1)
     while 0 < number < len(draws):
         fraction = _shortest_between(draws[number - 1], draws[number])
-        staying = draws_among(
-            keeps - leaking(scores, Split(fraction, by), eligible)
-        )  # copies are dropped
+        staying = draws_among(keeps - leaking(scores, Split(fraction, by), eligible))  # copies are dropped
         lacking = wanted - int(np.count_nonzero(staying < float(fraction)))
         if lacking <= 0:
             break
