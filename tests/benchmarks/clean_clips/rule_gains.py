@@ -29,7 +29,7 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from curation.clips.delivery import MAX_LOSS, plan_delivery
-from curation.scorers.overlays import _fades, _finders, _regions, overlays
+from curation.scorers.overlays import _fades, _finders, _regions, overlays, overview
 from curation.scorers.overlays._changing_text import ChangingText
 from curation.scorers.overlays._face_network import FaceNetwork
 from curation.scorers.overlays._network import Network
@@ -65,7 +65,7 @@ RULES = {
     "agencies' templates": [Switch(_finders, "agency_mark", _returning(None))],
     "inset in a corner": [Switch(_finders, "corner_inset", _returning(None))],
     "straight outline of an inset": [Switch(overlays, "has_straight_outline", _returning(True))],
-    "floating button": [Switch(owner, "floating_button", _returning(None)) for owner in (_finders, overlays)],
+    "floating button": [Switch(owner, "floating_button", _returning(None)) for owner in (_finders, overview)],
     "home bar": [Switch(_finders, "home_bar", _returning(None))],
     "sudden changes": [Switch(ChangingText, "at_sudden_changes", _returning([]))],
     "fixed camera": [Switch(_regions, "is_fixed_camera", _returning(False))],

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 import clipmill
-from curation.scorers.overlays import overlays
+from curation.scorers.overlays import _finders, overview
 from tests.curation.scorers.test_social_video import write_recording
 from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
@@ -15,7 +15,8 @@ def test_the_parts_of_a_screen_recording_get_neither_its_button_nor_its_end_back
     write_recording(tmp_path / "a.mp4")
     with in_process():
         clips = clipmill.curate(tmp_path / "a.mp4", tmp_path / "out", preset="clean", shards={"write": False})
-        monkeypatch.setattr(overlays, "floating_button", lambda frames: None)  # as if only the whole video showed it
+        for module in (_finders, overview):  # as if only the whole video showed it
+            monkeypatch.setattr(module, "floating_button", lambda frames: None)
         clips.split_clip(clips[0].clip_id, at=3.4)
         first, last = clipmill.score(tmp_path / "out").to_arrow().sort_by("start_s").to_pylist()
     assert "crop_area" not in first["correction"], "it is no longer stale"
