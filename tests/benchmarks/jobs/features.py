@@ -140,7 +140,7 @@ class Inputs:
         uris, copied = clips["source_uri"].to_pylist(), set(clips.filter(has_copy)["source_uri"].to_pylist())
         first, last = uris[0], next((uri for uri in reversed(uris) if uri not in copied), uris[-1])
         for name, rule in {"own": {"matches": [f"{self.videos(PIECES)}/*"]}, "most": {"not_in": [first]}}.items():
-            (self.work / "rules.yaml").write_text(json.dumps({"rules": {"source_uri": rule}}))
+            (self.work / "rules.yaml").write_text(json.dumps({"extends": "none", "rules": {"source_uri": rule}}))
             of_command("decide", root, "--rules", self.work / "rules.yaml", "--name", name)
         ratings = f"{root}-ratings.parquet"
         pq.write_table(pa.table({"clip_id": clips["clip_id"], "rating": np.random.rand(len(clips))}), ratings)

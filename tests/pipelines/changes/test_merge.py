@@ -314,7 +314,7 @@ def test_remove_reaches_every_part_and_can_be_killed(root: Path) -> None:
 @pytest.mark.long
 def test_a_removal_in_one_part_leaves_the_merged_dataset_and_its_shards(root: Path) -> None:
     doomed = twice(root)
-    clipmill.open(root / "all").decide({}, "every")
+    clipmill.open(root / "all").decide("none", "every")
     assert run("export", root / "all", "--decision", "every").exit_code == 0
     end = doomed[0].read_bytes()[-2000:]
     clipmill.remove(root / "part-0", doomed[0].source_id)

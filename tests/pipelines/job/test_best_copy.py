@@ -129,7 +129,7 @@ def test_an_export_can_ask_for_the_real_size_and_its_folder_keeps_that(out, tmp_
     def order(**options):
         return Order("musubi-tuner", "large", caption="none", trigger="bikes", lengths=(17,), **options)
 
-    clipmill.open(out).filter({"height": {"min": 400}}).save("large")
+    clipmill.open(out, "none").filter({"height": {"min": 400}}).save("large")
     (plain,) = preview(Dataset(out), order()).clips
     (real,) = export_for(Dataset(out), order(real_size=True), tmp_path / "folder")[0].clips
     assert real.size[1] < 260 < plain.size[1]

@@ -43,11 +43,11 @@ def test_clean_keeps_the_best_copy_and_later_runs_keep_manual_choices(tmp_path, 
         assert (out / "decisions/default.yaml").exists()
         assert [clip.height for clip in kept] == [180]
     run("export", out, "--decision", "clean")
-    assert json.loads((out / "shards/clean/index.json").read_text())["by_hand"] == {"kept": 1, "dropped": 1}
+    assert json.loads((out / "shards/default/index.json").read_text())["by_hand"] == {"kept": 1, "dropped": 1}
 
     clips.decide({"extends": "clean", "height": {"min": 1}})
     assert kept.record["rules"].keys() >= {"height", "copies"}
-    clips.decide({"height": {"min": 1}})
+    clips.decide({"extends": "none", "height": {"min": 1}})
     assert "no decision called 'clean'" in run("export", out, "--decision", "clean", code=2)
 
 

@@ -43,7 +43,7 @@ def videos(tmp_path_factory):
 @pytest.fixture
 def out(videos, tmp_path):
     out = shutil.copytree(videos.parent / "out", tmp_path / "out")
-    clipmill.open(out).decide(SAVED, name="default")
+    clipmill.open(out).decide({"extends": "none"} | SAVED, name="default")
     return out
 
 
@@ -79,7 +79,7 @@ def test_a_changed_spec_counts_after_an_interrupted_run(videos, out):
 
 def test_a_decision_saved_during_the_first_run_gains_the_jobs_filters(videos, out):
     (out / NAME).unlink()
-    clipmill.open(out).decide({"rate_fps": {"min": 10}}, name="default")
+    clipmill.open(out).decide({"extends": "none", "rate_fps": {"min": 10}}, name="default")
     run(videos, out)
     assert filters(out) == OWN | {"rate_fps": {"min": 10}}
 

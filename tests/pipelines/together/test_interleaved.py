@@ -98,7 +98,9 @@ def test_prune_deletes_only_what_is_dropped_both_before_and_after_its_question(o
 def test_prune_stops_if_another_decision_came_to_keep_its_clips_during_the_question(out):
     of_video(out, 0).drop()
     with pytest.raises(clipmill.DatasetError, match="nothing was deleted: everything now keeps more"):
-        prune_clips(out, ["default"], False, by_somebody_else(lambda: clipmill.open(out).save("everything")), print)
+        prune_clips(
+            out, ["default"], False, by_somebody_else(lambda: clipmill.open(out, "none").save("everything")), print
+        )
     assert of_video(out, 0)[0].read_bytes()
 
 
