@@ -74,10 +74,10 @@ def main() -> None:
     dataset, exported = work / "dataset", work / "exported"
     if not dataset.exists():
         of_command("curate", videos, "-o", dataset, "--preset=none", "--set", "shards.write=false")
-    repaired = clipmill.open(dataset).filter({"crop": "auto"})
+    repaired = clipmill.open(dataset, "none").filter({"crop": "auto"})
     chosen = [clip.clip_id for clip in repaired if clip.delivery.is_cropped and clip.duration_s > 2.2][:CLIPS]
     others = [clip.clip_id for clip in repaired if clip.clip_id not in chosen]
-    clips = clipmill.open(dataset).filter({"crop": "auto", "by_hand": {"drop": others}}).save("cropped")
+    clips = clipmill.open(dataset, "none").filter({"crop": "auto", "by_hand": {"drop": others}}).save("cropped")
     options = ("--decision", "cropped", "--for", "musubi-tuner", "--caption", "none", "--trigger", "word")
     shutil.rmtree(exported, ignore_errors=True)
     of_command("export", dataset, *options, "-o", exported)
