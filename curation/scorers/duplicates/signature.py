@@ -31,6 +31,7 @@ _MARGIN = 0.02  # left out on every side, where a remainder of a bar would be th
 _BLANK = 1.0  # levels of contrast below which a clip has nothing to recognize
 _CROPS = (0.0, 0.05, 0.1, 0.15)  # of a side, from each of its ends
 _ALIGNED_TIMES, _ALIGNED_SIDE = 9, 6  # a part of a clip has fewer coefficients than the whole
+_LEAST_TIMES = 4  # with fewer, takes from one fixed camera change alike
 _OFFSETS = 41
 _SAMPLES = 24
 _MIN_OVERLAP = 0.7  # of the shorter clip to be compared, and of the longer one to be a copy
@@ -137,12 +138,19 @@ def _aligned(videos: np.ndarray, durations_s: tuple[float, float]) -> _Agreement
         cropped = (rows[:, None] @ videos @ columns[:, None].mT).reshape(2, _TIMES, -1)
         trims, overlaps = _trims(*durations_s)
         derivatives = trims * np.arange(_ALIGNED_TIMES, dtype=np.float32)[:, None]  # many takes share a slow drift
+        derivatives[:, :, _shared_times(*durations_s) :] = 0
         trimmed = derivatives.reshape(2, -1, _TIMES) @ cropped
         changes = np.vecdot(*_unit(trimmed.reshape(2, len(overlaps), -1)))
         offset = changes.argmax()
         means = np.einsum("vt,vtyx->vyx", trims[:, offset, 0], videos)
     background = _background(trims[:, offset] @ cropped) if changes[offset] >= _SAME_CHANGE else 0.0
     return _Agreement(changes[offset], image, overlaps[offset], background)
+
+
+def _shared_times(first_s: float, second_s: float) -> int:
+    """Return how many coefficients the longer clip has for as much time as the shorter one takes."""
+    fraction = min(first_s, second_s) / max(first_s, second_s)
+    return max(_LEAST_TIMES, round(_ALIGNED_TIMES * fraction / _MIN_OVERLAP))
 
 
 def _background(videos: np.ndarray) -> float:

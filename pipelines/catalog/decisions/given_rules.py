@@ -25,7 +25,7 @@ from pipelines.catalog.decisions.shared_split import with_saved_split
 from pipelines.catalog.scores.clip_ids import with_ids
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.verdicts.bounds import judged_score, read_for
-from pipelines.catalog.verdicts.decide import resolve
+from pipelines.catalog.verdicts.decide import as_compared, resolve
 from pipelines.catalog.verdicts.outcome import judge
 
 PARTLY_APPLIED = "these rules apply only to the clips that have their score"
@@ -141,7 +141,15 @@ def _staying_keeps(base: Rules, combined: Rules, scores: Snapshot) -> dict[str, 
     added = [rule for rule in combined.filters().rules if rule not in base.rules]
     if not keeps or not added:
         return keeps
-    bounds = [bound for bound in resolve(scores, combined.filters()) if bound.rule in added]
+    bounds = []
+    for bound in resolve(scores, combined.filters()):
+        rule, earlier = bound.rule, base.on(bound.rule.score) or Rule(bound.rule.score)
+        if rule in added:
+            is_low_new = bound.low != as_compared(earlier.min) and rule.drop_lowest != 0
+            is_high_new = bound.high != as_compared(earlier.max) and rule.drop_highest != 0
+            bounds.append(
+                replace(bound, low=bound.low if is_low_new else None, high=bound.high if is_high_new else None)
+            )
     passing = judge(scores, bounds).kept & with_ids(scores, list(keeps))
     ids = scores.take_rows(passing.places(), ["clip_id"])["clip_id"].to_pylist()
     return dict.fromkeys(ids, "keep")

@@ -21,7 +21,7 @@ import yaml
 
 from curation.clips.mask import MASK
 from curation.data_files import read_yaml
-from curation.dataset.schema import BY_HAND, scores_of
+from curation.dataset.schema import BY_HAND, CLIPS, scores_of
 from curation.dataset.shard_listing import inside, shard_id, version_of
 from curation.fetch.content_credentials import SOURCE_TYPE
 from curation.rules import presets
@@ -60,6 +60,7 @@ _LENGTHS_S = (2, 4, 8, 16, 32)
 _DISTRIBUTED = ["width", "height", "rate_fps", "duration_s"]
 _TIERS = "## Tier"
 _ADDED_KEYS = {
+    "duration_s": "length of the clip",
     "caption": "the text of the .txt file",
     "caption_edited": "a manual or imported caption, which replaces the others",
     "transcript_edited": "a manual transcript, which replaces the model's",
@@ -171,7 +172,7 @@ def write_card_of(
         _table(("Model", "Columns"), ((model, ", ".join(names)) for model, names in sorted(models.items()))),
         "## Columns",
         "The keys of each clip's `.json`. Sizes and times are those of the clip in the shards.",
-        _table(("Key", "Unit", "Meaning"), map(_meaning, keys)),
+        _table(("Key", "Unit", "Meaning"), _meanings(keys)),
         _FILTERS,
         filters,
     ]
@@ -231,13 +232,16 @@ def _tier(decision: dict[str, Any] | None, former_card: str) -> list[str]:
     ]
 
 
-def _meaning(key: pa.Field) -> tuple[str, str, str]:
-    about = {name.decode(): text.decode() for name, text in (key.metadata or {}).items()}
-    score = BUILT_IN.get(key.name)
-    meaning = (
-        _ADDED_KEYS.get(key.name) or about.get("doc") or (score.doc if score else "given with the videos or joined")
-    )
-    return key.name, about.get("unit", ""), meaning
+def _meanings(keys: Sequence[pa.Field]) -> Iterator[tuple[str, str, str]]:
+    scores = {score.column: score for score in BUILT_IN.values()}
+    for key in keys:
+        about = {name.decode(): text.decode() for name, text in (key.metadata or {}).items()}
+        if score := scores.get(key.name):
+            about = {"unit": score.unit, "doc": score.doc}
+        elif key.name in CLIPS.names:
+            about = {name.decode(): text.decode() for name, text in (CLIPS.field(key.name).metadata or {}).items()}
+        meaning = _ADDED_KEYS.get(key.name) or about.get("doc", "given with the videos, joined, or a custom score")
+        yield key.name, about.get("unit", ""), meaning
 
 
 def _signed(text: str) -> str:

@@ -32,6 +32,13 @@ def test_a_pan_is_found_without_its_start_but_another_take_is_not(seed):
     assert similarity(original, signed(pan(seed + 100))) == 0
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_an_excerpt_is_a_copy_but_that_of_another_take_is_not(seed):
+    frames = pan(seed)
+    assert similarity(signed(frames), signed(frames[15:45])) >= CERTAIN
+    assert similarity(signed(frames), signed(pan(seed + 100)[15:45])) < CERTAIN
+
+
 def searched(vectors, homes, at_once):
     """Return the pairs that match, when the first clips are at home and all visit them so many at a time."""
     ranks = np.arange(len(vectors))

@@ -12,7 +12,7 @@ from pipelines.catalog.queries.preset_preview import tiers
 from tests.pipelines.commands.test_decide_cli import run
 from tests.synthetic import make_dataset
 
-pytestmark = [pytest.mark.quick, pytest.mark.filterwarnings("ignore:preset")]
+pytestmark = pytest.mark.filterwarnings("ignore:preset")
 BLACK, DROPPED, KEPT = (0, 1, 2), 5, 1
 JOBS = {KEPT, 3, 4, *range(6, 12)}
 JOB = "decision: {name: default, preset: clean, crop: auto, rules: {black: {max: 0.1}}}"
@@ -20,6 +20,7 @@ JOB = "decision: {name: default, preset: clean, crop: auto, rules: {black: {max:
 
 def scored(number, row):
     row.update(start_frame=number, black=float(number in BLACK), picture_area=1, crop_area=0.75)
+    row.update(width=64, height=36, frames=6, rate_fps=12.0, duration_s=0.5)
     row.update(motion_subject=1.0, crop_subject=1.0)
     row.update(clean_left=0, clean_top=0, clean_right=1, clean_bottom=0.75)
     row.update(motion_coarse=1.0 + number, motion_coarse_error=None, text_area=[0.0] * 3, text_area_error=None)
