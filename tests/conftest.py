@@ -31,6 +31,7 @@ pytest_plugins = [
 ]
 load_profile()
 os.environ.setdefault("HF_HUB_OFFLINE", "1")  # jobs download missing models; a test that wants that says so
+os.environ.setdefault("CLIPMILL_CHECKS", "off")  # CLIP takes seconds to load, and drawn test videos are cards to it
 _CONFIG = tempfile.TemporaryDirectory(prefix="clipmill-config-")
 os.environ["XDG_CONFIG_HOME"] = _CONFIG.name  # the developer's own tokens would lock the tests out
 

@@ -1,6 +1,8 @@
 """The actor of every scoring stage."""
 
 import logging
+import os
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -230,7 +232,8 @@ class ScorerActor:
 
 def limit_threads(count: int) -> None:
     """Set it for PyTorch and OpenCV, in this process."""
-    import torch
-
-    torch.set_num_threads(count)
+    if torch := sys.modules.get("torch"):
+        torch.set_num_threads(count)
+    else:  # it takes seconds to import, and the default job's CLIP does without it on a CPU
+        os.environ["OMP_NUM_THREADS"] = os.environ["MKL_NUM_THREADS"] = str(count)
     cv2.setNumThreads(count)

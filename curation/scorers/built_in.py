@@ -8,6 +8,7 @@ from curation.scorers.captions.scorer import Captions
 from curation.scorers.continuity import Continuity
 from curation.scorers.damage.scorer import Damage
 from curation.scorers.duplicates.scorer import Fingerprint, Signature
+from curation.scorers.embedding.checks import Checks
 from curation.scorers.embedding.scorer import Drift, Embedding
 from curation.scorers.faces import Faces
 from curation.scorers.flaws.playback import Playback
@@ -44,6 +45,7 @@ SCORERS = recording_crops(
     Captions(),
     Embedding(),
     Drift(),
+    Checks(),
     Niqe(),
     Nsfw(),
     Faces(),

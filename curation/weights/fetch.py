@@ -12,6 +12,8 @@ from curation.weights.registry import Choice, check, is_present
 from curation.weights.remote import HubWeights, UrlWeights
 
 _SMALL_BYTES = 100_000_000
+_PATIENCE_S = 3.0  # with the hub, for weights that a job can do without
+_KEYS = {"text": "scores.text", "checks": "scores.checks"}
 
 
 def fetch_missing(choices: Mapping[str, Choice]) -> list[str]:
@@ -31,7 +33,7 @@ def fetch_missing(choices: Mapping[str, Choice]) -> list[str]:
         try:
             fetched(each)
         except WeightsUnavailable as error:
-            keys = ["scores.text" if role == "text" else f"models.roles.{role}" for role in missing[each]]
+            keys = [_KEYS.get(role, f"models.roles.{role}") for role in missing[each]]
             name, off = choices[missing[each][0]].implementation.name, " ".join(f"--set {key}=off" for key in keys)
             problems.append(f"{keys[0]}: {name}: {error}; or leave it out with {off}")
     return problems
@@ -44,6 +46,27 @@ def fetched(weights: UrlWeights | HubWeights) -> Path:
         print(f"downloading {weights.repo if isinstance(weights, HubWeights) else weights.url}{size}", file=sys.stderr)
         download(weights)
     return weights.path()
+
+
+def is_at_hand(weights: HubWeights) -> bool:
+    """Whether they are here, after a download if the hub answers at once."""
+    if not is_present(weights) and not _offline() and _hub_answers(weights):
+        try:
+            fetched(weights)
+        except WeightsUnavailable as error:
+            print(error, file=sys.stderr)
+    return is_present(weights)
+
+
+def _hub_answers(weights: HubWeights) -> bool:
+    """One request: a download would try again and again."""
+    from huggingface_hub import get_hf_file_metadata, hf_hub_url
+
+    try:
+        get_hf_file_metadata(hf_hub_url(weights.repo, weights.files[0], revision=weights.revision), timeout=_PATIENCE_S)
+    except Exception:  # the hub's own, and those of whichever HTTP library it uses
+        return False
+    return True
 
 
 def download(weights: UrlWeights | HubWeights) -> None:

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from curation.weights import packaged
 from curation.weights import published as _published
+from curation.weights._implementation import CLIP_B32 as CLIP_B32
 from curation.weights._implementation import (
-    CLIP_B32,
     CLIP_FILES,
     CLIP_LOCAL,
     MODEL_FILES,
@@ -367,6 +367,11 @@ SEARCH_MODEL = "siglip2_b16"
 
 Chosen by tests/benchmarks/similarity/concepts.py.
 """
+
+CHECK_MODEL = replace(
+    IMPLEMENTATIONS["similarity"]["clip_vit_b32_openai"], loads="curation.scorers.embedding.checks:CheckModel"
+)
+"""The model of `scores.checks`. Its weights, and so its name and role, are those of the CLIP that its heads read."""
 
 SUCCESSORS = {"nsfw": ("open_nsfw", "falconsai_vit")}
 """By role: a model that only a third-party package offers in a form we can verify, and the published one that profiles

@@ -27,6 +27,7 @@ from pipelines.job.status.summary import dropped_lines, failed_everywhere, faile
 from pipelines.report.following import following
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import adding_to, allow_named_key, apply, resolve
+from pipelines.spec.checks import skipped_check_lines
 from pipelines.spec.presets import with_preset
 
 Place = str | os.PathLike[str]
@@ -178,6 +179,8 @@ def _run(job: Callable[..., Dataset], spec: Spec, address: str | None, progress:
             )
     if lines := nothing_kept_lines(dataset, spec.decision.name):
         warnings.warn("\n".join([*dropped_lines(dataset, spec.decision.name), *lines]), stacklevel=3)
+    if lines := skipped_check_lines(spec):
+        warnings.warn("\n".join(lines), stacklevel=3)
     return open_clips(spec.output)
 
 

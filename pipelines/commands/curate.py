@@ -237,6 +237,7 @@ def run(spec: Spec, address: str | None, work: Callable[..., Dataset] | None = N
         stock_of,
     )
     from pipelines.report.costs import disk_use, read_cpu_time
+    from pipelines.spec.checks import skipped_check_lines
 
     work = work or (partial(curate, add=True) if add else curate)
     log_if_asked()
@@ -268,6 +269,7 @@ def run(spec: Spec, address: str | None, work: Callable[..., Dataset] | None = N
             dropped_lines(dataset, spec.decision.name),
             nothing_kept_lines(dataset, spec.decision.name),
             delivery_lines(before, before and stock_of(dataset, spec.decision.name)),
+            skipped_check_lines(spec),
             tier_lines(dataset) if decided["rules"] else [],
             header_crop_lines(dataset, spec, sources),
         ),

@@ -14,6 +14,7 @@ from pipelines.commands.curate import refuse
 from pipelines.job.plan import HOURS_PER_YEAR, CorpusPlan, Node, make_plan
 from pipelines.job.rates import PlanError, Rates, measured, with_estimates
 from pipelines.spec import SpecError, read_spec
+from pipelines.spec.checks import stored_checks
 from pipelines.spec.presets import with_preset
 
 _UNBALANCED = 1.5  # times the balanced plan's hours, from which the spec's actors are the limit
@@ -79,7 +80,10 @@ def plan_command(
         video_hours = hours if hours is not None else (years or 0.0) * HOURS_PER_YEAR
         within_h = None if days is None else 24 * days
         node = Node(node_cpus, node_gpus, price, token_price, gpu_memory or math.inf)
-        job = with_preset(read_spec(spec))
+        job = read_spec(spec)
+        if job.scores.checks == "auto":
+            job = job.with_checks(stored_checks(sample) or "off")
+        job = with_preset(job)
         if header_crop is not None:
             shards = job.shards.model_copy(update={"header_crop": "on" if header_crop else "off"})
             job = job.model_copy(update={"shards": shards})

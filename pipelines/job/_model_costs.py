@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from curation.scoring.plan import Task
+from curation.weights.implementations import CHECK_MODEL
 
 _USED_PEAK = 0.2  # assumed: the fraction of a card's peak that inference reaches without a compiler
 _TOKEN_S = 0.025  # assumed: the host launches a token's kernels in this time, for any batch on any card
@@ -46,6 +47,8 @@ _WORK = {
 def gpu_seconds(tasks: Sequence[Task], clip_s: float, peak_tflops: float) -> float | None:
     """Return what a clip of this length costs a stage. None if no model of it uses a GPU, or one is not known."""
     models = {role: choice.implementation for task in tasks for role, choice in task.choices.items()}
+    if "similarity" in models and models["similarity"].name == CHECK_MODEL.name:  # the checks read its embeddings
+        models.pop("checks", None)
     names = [model.name for model in models.values() if model.gpu]
     if not names or not set(names) <= _WORK.keys():
         return None

@@ -37,6 +37,7 @@ from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job, Show
 from pipelines.spec import Spec
 from pipelines.spec.changes import roles_turned_off, with_stored_concepts
+from pipelines.spec.checks import with_settled_checks
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
 from pipelines.spec.presets import with_preset
 from pipelines.store.commit import Committer, duplicate_row
@@ -101,7 +102,7 @@ def run_job(spec: Spec, closing_steps: Steps, address: str | None, show: Show, *
     """
     with waiting_for_stores(), traceless(spec), job_locked(spec.output):
         with as_listed():
-            spec = with_stored_concepts(with_preset(spec))
+            spec = with_stored_concepts(with_preset(with_settled_checks(spec)))
         return _curate(with_scorers(spec), closing_steps, address, show, add)
 
 

@@ -39,7 +39,7 @@ _FREE_KEYS = (
     *("resources", "decision", "shards", "on_error", "output"),
     *("scorers", "concepts", "scores.expensive"),  # the second pass gives earlier clips what they lack
     *(f"input.{key}" for key in ("span", "caption", "columns", "sidecars", "fps", "encoding")),  # see `_inputs`
-    *("input.opt_out", "scores.versions.inspect"),
+    *("input.opt_out", "scores.versions.inspect", "scores.checks"),
     *(f"scores.text.{key}" for key in ("cpus", "gpus", "actors")),
     *(f"models.chat.{key}" for key in ("base_url", "key", "requests", "timeout")),
 )

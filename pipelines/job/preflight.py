@@ -42,8 +42,8 @@ def check_weights(spec: Spec, fetch: bool = False, *, may_lack_downloads: bool =
         lacking = [each for each, path in zip(report.weights, report.found, strict=True) if path is None]
         if may_lack_downloads and lacking and all(isinstance(each, HubWeights | UrlWeights) for each in lacking):
             continue
-        if report.problem is not None and report.role == "text":
-            problems.append(f"scores.{report.problem}; or set scores.text to off")
+        if report.problem is not None and report.role in ("text", "checks"):
+            problems.append(f"scores.{report.problem}; or set scores.{report.role} to off")
         elif report.problem is not None:
             problems.append(f"models.{report.problem}")
     if problems:

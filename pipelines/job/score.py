@@ -12,6 +12,7 @@ from curation.clips.delivery import BOX_COLUMNS
 from curation.dataset.large_columns import id_numbers
 from curation.plural import plural
 from curation.rules.repairs import limit_of
+from curation.scorers.embedding import checks
 from curation.weights.implementations import PROFILES
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
@@ -23,13 +24,14 @@ from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_c
 from pipelines.job.curate import written
 from pipelines.job.custom_scorers import not_run, with_scorers
 from pipelines.job.execution.workplace import Workplace
-from pipelines.job.job_rules import saved_rules
+from pipelines.job.job_rules import read_job_filters, saved_rules
 from pipelines.job.output import job_transaction
 from pipelines.job.preflight import check_weights
 from pipelines.job.status.live import Progress, describe, told
 from pipelines.job.steps import Job, Show, Step
 from pipelines.spec import Spec
 from pipelines.spec.changes import write_job
+from pipelines.spec.checks import with_rules_of_new_checks
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
 from pipelines.store.unscored import Only, Unscored
 
@@ -63,6 +65,7 @@ def run_scoring(
         JobFailed: the dataset could not be written to any more.
         curation.cluster.connection.ClusterError: Ray cannot be started or reached.
     """
+    spec = with_rules_of_new_checks(spec)
     asked, spec = spec, with_former_models(with_scorers(spec, only=scorers))
     check_weights(spec, fetch=True)
     dataset = Dataset(spec.output)
@@ -100,8 +103,10 @@ def run_scoring(
 
 
 def take_saved_rules(job: Job) -> None:
-    """Let the decision keep the rules that it has, since `score` is given none."""
-    job.rules = saved_rules(job.dataset, job.spec.decision.name)
+    """Let the decision keep the rules that it has, since `score` is given none. Only new checks bring theirs."""
+    given = read_job_filters(job.dataset.storage)
+    if given is None or (job.spec.decision.rules.keys() - given.asked.keys()).isdisjoint(checks.COLUMNS):
+        job.rules = saved_rules(job.dataset, job.spec.decision.name)
 
 
 def _decided(dataset: Dataset, decision: str | None) -> Decided:

@@ -17,6 +17,7 @@ import numpy as np
 from curation.data_files import read_yaml
 from curation.scorers.concepts.calibration import Phrases
 from curation.scorers.concepts.classifier import VERSION
+from curation.weights.implementations import CHECK_MODEL
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.registry import choose, load, name_of
 from curation.weights.retired import retired_model
@@ -92,6 +93,8 @@ def _load(dataset: Dataset, model: str) -> Any:
     role = models.get("roles", {}).get("similarity", {})
     given = {key: value for key, value in role.items() if value is not None}
     choice = choose(models.get("profile", "off"), {"similarity": given} if given else {}).get("similarity")
+    if choice is None and model.startswith(CHECK_MODEL.name):  # `scores.checks` has brought it
+        choice = choose("off", {"similarity": {"implementation": CHECK_MODEL.name}})["similarity"]
     if choice is None or name_of(choice) != model:
         raise WeightsUnavailable(f"job.yaml names {'no model' if choice is None else name_of(choice)}")
     return load(choice)

@@ -28,12 +28,13 @@ from curation.scorers.built_in import SCORERS, built_in_scorers
 from curation.scorers.captions import fields
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.concepts.scorer import FRAMES, ROLE, Question, concept_column, prompt_for
+from curation.scorers.embedding import checks
 from curation.scorers.motion.scorer import Motion
 from curation.scorers.text.scorer import Text as TextScorer
 from curation.scoring.column import Column, all_fields
 from curation.scoring.plan import Task, columns_of, given_by, plan
 from curation.scoring.scorer import INSPECT, Scorer
-from curation.weights.implementations import IMPLEMENTATIONS, LOCAL_CAPTIONER, PROFILES, SEARCH_MODEL
+from curation.weights.implementations import CHECK_MODEL, IMPLEMENTATIONS, LOCAL_CAPTIONER, PROFILES, SEARCH_MODEL
 from curation.weights.registry import Choice, choose
 from curation.weights.retired import RETIRED, Replaced, retired_implementation
 from pipelines.spec._models import Models, Text, column_name
@@ -172,7 +173,7 @@ class Spec(_Section):
                 )
             if rule.score in ("near_duplicate", "duplicate_of", *WITHOUT_COLUMN, *self.embedded_concepts()):
                 raise ValueError(f"gates.{rule.score}: no stage comes after this score; use a rule of the decision")
-            if off := self.why_off(rule.score):
+            if off := self._why_never(rule.score):
                 raise ValueError(f"gates.{rule.score}: {off}")
         for rule in self._parsed("decision", self.decision.rules):
             if rule.balance and rule.balance.content and (off := self.why_off("embedding")):
@@ -183,8 +184,12 @@ class Spec(_Section):
                 raise ValueError(f"decision.rules.balance.by: {off}, so no clip has this column")
             if rule.balance and rule.balance.by:
                 self._parsed("decision", {rule.balance.by: {}})  # the name must be known
-            if off := self.why_off(rule.score):
+            if off := self._why_never(rule.score):
                 raise ValueError(f"decision.rules.{rule.score}: {off}, so no clip has this score")
+
+    def _why_never(self, score: str) -> str | None:
+        """`why_off`, but a check counts as made until that is settled."""
+        return None if score in checks.COLUMNS and self.scores.checks == "auto" else self.why_off(score)
 
     def gate_rules(self) -> tuple[Rule, ...]:
         return self._parsed("gates", self.gates)
@@ -250,6 +255,8 @@ class Spec(_Section):
             return None
         if column.role is None and not column.made_of:  # of the stage inspect
             return f"scores.motion is {self.scores.motion}"
+        if column.role == checks.ROLE:
+            return f"scores.checks is {self.scores.checks}"
         if column.role == "text":
             return f"scores.motion is {self.scores.motion}" if "text_area" in on else "scores.text is off"
         if column.made_of and not on.intersection(column.made_of):
@@ -303,6 +310,10 @@ class Spec(_Section):
     def choices(self) -> dict[str, Choice]:
         """The model of every role that the job has on, the text detector included."""
         found = self.models.choices()
+        if self.scores.checks == "on":
+            if "similarity" not in {*found, *self.models.roles}:  # the embeddings are made anyway
+                found |= choose("off", {"similarity": {"implementation": CHECK_MODEL.name}})
+            found[checks.ROLE] = Choice(CHECK_MODEL, CHECK_MODEL.weights)
         for column, field in self.models.fields.items():
             prompt = fields.prompt_for(field.ask, field.values)
             found[fields.ROLE + column] = answering(self.models, prompt, tuple(field.values))
@@ -348,6 +359,10 @@ class Spec(_Section):
     def with_input(self, **keys: Any) -> Self:
         """The spec with these keys of `input` replaced."""
         return self.model_copy(update={"input": self.input.model_copy(update=keys)})
+
+    def with_checks(self, state: str) -> Self:
+        """The spec with this value of `scores.checks`."""
+        return self.model_copy(update={"scores": self.scores.model_copy(update={"checks": state})})
 
     def with_decision(self, **keys: Any) -> Self:
         """The spec with these keys of `decision` replaced."""

@@ -249,7 +249,7 @@ def with_concepts_of(spec: Spec, others: Iterable[Spec]) -> Spec:
     """
     for other in others:
         models = spec.models
-        if other.embedded_concepts() and "similarity" not in {*models.roles, *models.choices()}:
+        if other.embedded_concepts() and "similarity" not in {*models.roles, *spec.choices()}:
             named = other.choices()["similarity"].implementation.name
             role = other.models.roles.get("similarity", Role()).model_copy(update={"implementation": named})
             models = models.model_copy(update={"roles": models.roles | {"similarity": role}})

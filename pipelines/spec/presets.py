@@ -8,6 +8,7 @@ from typing import Any
 from curation.rules import presets
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG
+from curation.scorers.embedding import checks
 from curation.scorers.overlays.scorer import Overlays
 from curation.storage.storage import Storage
 from curation.storage.store_cache import as_listed
@@ -17,6 +18,7 @@ from pipelines.catalog.words.formatting import some_of
 from pipelines.spec._job import Spec
 from pipelines.spec._reading import SpecError, parse_spec
 from pipelines.spec.changes import resolve
+from pipelines.spec.checks import stored_checks
 from pipelines.spec.earlier_job import earlier_dataset
 from pipelines.spec.sections import NEWEST
 
@@ -36,6 +38,8 @@ def with_preset(spec: Spec, say: Callable[[str], object] = lambda line: None) ->
     if spec.input.opt_out == "auto":
         skips = stored is None or stored.input.opt_out == "skip"
         spec = spec.with_input(opt_out="skip" if skips else "record")
+    if spec.scores.checks == "auto" and (state := stored_checks(dataset)):
+        spec = spec.with_checks(state)
     if spec.decision.preset == "auto":
         spec = _with_default(spec, stored, say)
     elif spec.decision.preset == presets.NONE:
@@ -153,6 +157,8 @@ def _with_rules(spec: Spec, name: str, preset: Preset, say: Callable[[str], obje
     skipped = defaultdict[str, list[str]](list)
     for score, rule in preset["rules"].items():
         if score in spec.decision.rules:
+            continue
+        if score in checks.COLUMNS and spec.scores.checks != "on":  # the summary speaks of those
             continue
         # Whether the inputs have captions is not known yet, and a preset's rule must not refuse the job later.
         if off := spec.with_input_columns({}).why_off(score):

@@ -244,6 +244,9 @@ class Scores(_Section):
     camera. Or `off`. Cropping needs `coarse`."""
     text: TextStage = TextStage()
     """Text detection. Short form: the implementation alone, as in `text: ppocr`."""
+    checks: Annotated[Literal["auto", "on", "off", "skipped"], Off, BeforeValidator(_word_on)] = "auto"
+    """CLIP embeds each clip, and checks it for large lettering, cards and footage on its side. `auto`: as in the
+    dataset; in a new one `on` if the weights are here or can be downloaded, else `skipped`."""
     expensive: Literal["auto", "kept", "all"] = "auto"
     """Which clips get captions, learned flow and other expensive scores. `kept`: those that pass the decision's rules
     on the cheap scores. `all`: every clip. `auto`: `kept` with the profile `small`, else `all`."""

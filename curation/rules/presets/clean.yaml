@@ -15,8 +15,10 @@ rules:
   graphics: {max: 0.85}
   inset: {max: 0.8}
   split_screen: {max: 0.85}
-  animated_still: {max: 0.9}
   slideshow: {max: 0.6}
+  lettering: {max: 0.8}
+  composed: {max: 0.9}
+  sideways: {max: 0.9}
   motion.coarse: {min: 0.01}
   sharpness: {min: 0.22}
   block_damage: {max: 0.85}

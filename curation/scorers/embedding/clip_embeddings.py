@@ -16,7 +16,8 @@ folder in the layout of the hub: `open_clip_config.json` beside `open_clip_model
 import json
 import pickle
 from collections.abc import Sequence
-from functools import cached_property, partial
+from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,8 @@ from curation.scoring.batching import Batches
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.torch_file import read_torchscript
 
+_TENSORS = "open_clip_model.safetensors"
+
 
 class ClipSimilarity:
     """open_clip's image and text towers.
@@ -38,7 +41,7 @@ class ClipSimilarity:
         architecture: open_clip's name of it; not used for a folder, whose configuration says it.
         name: recorded with the column; the architecture if left out.
         batch: images, or texts, per call.
-        int8: on an x86 CPU, run the image tower of OpenAI's models in 8-bit integers.
+        int8: on a CPU, run the image tower of OpenAI's models with 8-bit weights, if they are in the hub's layout.
     """
 
     def __init__(
@@ -51,85 +54,95 @@ class ClipSimilarity:
         batch: int = 64,
         int8: bool = False,
     ) -> None:
-        import torch
-
-        self._model, self._tokenizer = load_open_clip(weights[0], architecture)
-        self._model.to(device)
-        self._device = torch.device(device)
-        self._int8 = int8 and self._device.type == "cpu"
+        self._path, self._architecture, self._device = weights[0], architecture, device
         self.name = name or f"clip_{architecture}"
-        size = self._model.visual.image_size
-        self._size_px = int(size[0] if isinstance(size, tuple | list) else size)
-        self.frame_short_side_px = self._size_px
-        settings = self._model.visual.preprocess_cfg
-        self._mean, self._std = settings["mean"], settings["std"]
-        self.dimension = _text_width(self._model)
         self._images = Batches(batch, self.name)
         self._texts = Batches(batch, self.name)
+        config = _openai_config(self._path) if int8 and device == "cpu" else None
+        self._is_int8 = config is not None
+        if config is None:
+            size, self.dimension = self._model.visual.image_size, _text_width(self._model)
+        else:  # open_clip is loaded once there is a text
+            size, self.dimension = config["vision_cfg"]["image_size"], config["embed_dim"]
+        self.frame_short_side_px = int(size[0] if isinstance(size, tuple | list) else size)
 
     def embed_images(self, frames: Sequence[NDArray[np.uint8]]) -> NDArray[np.float32]:
         """(N, dimension) unit vectors of N RGB frames of any sizes. Raises CannotScore: `too_small`."""
-        import torch
-
         for frame in frames:
             check_size(frame)
-
-        tower = self._image_tower
-
-        def run(batch: Sequence[NDArray[np.uint8]]) -> list[NDArray[np.float32]]:
-            with torch.inference_mode():
-                pictures = torch.cat([self._pictures(frame) for frame in batch])
-                with fast_autocast(self._device):
-                    features = tower(pictures)
-                return list(torch.nn.functional.normalize(features.float(), dim=-1).cpu().numpy())
-
-        return np.stack(self._images.map(run, frames)) if frames else np.zeros((0, self.dimension), np.float32)
+        if not frames:
+            return np.zeros((0, self.dimension), np.float32)
+        return np.stack(list(map(self._int8_tower, frames)) if self._is_int8 else self._images.map(self._embed, frames))
 
     def embed_texts(self, texts: Sequence[str]) -> NDArray[np.float32]:
         """(N, dimension) unit vectors of N texts; what is longer than the text tower's context is cut off."""
+        if not texts:
+            return np.zeros((0, self.dimension), np.float32)
         import torch
 
         from curation.scorers.embedding._clip_cpu import encode_texts
 
+        model, tokenizer = self._loaded
+
         def run(batch: Sequence[str]) -> list[NDArray[np.float32]]:
-            tokens = self._tokenizer(list(batch)).to(self._device)
+            tokens = tokenizer(list(batch)).to(self._device)
             with torch.inference_mode(), fast_autocast(self._device):
-                if self._device.type == "cpu":
-                    features = encode_texts(self._model, tokens)
+                if tokens.is_cpu:
+                    features = encode_texts(model, tokens)
                 else:
-                    features = self._model.encode_text(tokens, normalize=False)
+                    features = model.encode_text(tokens, normalize=False)
             return list(torch.nn.functional.normalize(features.float(), dim=-1).cpu().numpy())
 
-        return np.stack(self._texts.map(run, texts)) if texts else np.zeros((0, self.dimension), np.float32)
+        return np.stack(self._texts.map(run, texts))
 
     @cached_property
-    def _image_tower(self) -> Any:
-        """It is prepared on first use, which a search by words never comes to."""
-        from curation.scorers.embedding._clip_cpu import quantize_images
+    def _loaded(self) -> tuple[Any, Any]:
+        model, tokenizer = load_open_clip(self._path, self._architecture)
+        return model.to(self._device), tokenizer
 
-        if self._int8:
-            quantize_images(self._model)
-        return partial(self._model.encode_image, normalize=False)
+    @property
+    def _model(self) -> Any:
+        return self._loaded[0]
 
-    def _pictures(self, frame: NDArray[np.uint8]) -> Any:
-        """(1, 3, S, S), what open_clip's own preprocessing gives: bicubic to the short side, centre crop, normalise."""
-        return _preprocess(frame, self._size_px, self._mean, self._std, self._device, in_bytes=self._int8)
+    @cached_property
+    def _int8_tower(self) -> Any:
+        """It is built on first use, which a search by words never comes to."""
+        from safetensors import safe_open
+
+        from curation.scorers.embedding._clip_openvino import ImageTower
+
+        with safe_open(self._path / _TENSORS, "numpy") as file:
+            names = [name for name in file.keys() if name.startswith("visual.")]  # noqa: SIM118  # it is no mapping
+            return ImageTower(lambda name: file.get_tensor(f"visual.{name}").astype(np.float32, copy=False), names)
+
+    def _embed(self, frames: Sequence[NDArray[np.uint8]]) -> list[NDArray[np.float32]]:
+        import torch
+
+        settings = self._model.visual.preprocess_cfg
+        options = self.frame_short_side_px, settings["mean"], settings["std"], self._device
+        with torch.inference_mode():
+            pictures = torch.cat([preprocess(frame, *options) for frame in frames])
+            with fast_autocast(self._device):
+                features = self._model.encode_image(pictures, normalize=False)
+            return list(torch.nn.functional.normalize(features.float(), dim=-1).cpu().numpy())
+
+
+def _openai_config(folder: Path) -> dict[str, Any] | None:
+    """Return the configuration of a folder whose image tower is built like OpenAI's, else None."""
+    with suppress(OSError, ValueError, KeyError, TypeError):  # `load_open_clip` says what is wrong with it
+        config = json.loads((folder / "open_clip_config.json").read_bytes())["model_cfg"]
+        is_plain = config["vision_cfg"].keys() == {"image_size", "layers", "width", "patch_size"}
+        if is_plain and config["quick_gelu"] and (folder / _TENSORS).is_file():
+            return dict(config)
+    return None
 
 
 def preprocess(frame: NDArray[np.uint8], size_px: int, mean: Sequence[float], std: Sequence[float], device: Any) -> Any:
     """(1, 3, size, size) float tensor of an RGB frame, resized on the device as PIL's antialiased bicubic does."""
-    return _preprocess(frame, size_px, mean, std, device, in_bytes=False)
-
-
-def _preprocess(
-    frame: NDArray[np.uint8], size_px: int, mean: Sequence[float], std: Sequence[float], device: Any, *, in_bytes: bool
-) -> Any:
-    """`in_bytes`: resize in integers, which only the CPU can; faster, and the same but for rounding."""
     import torch
     import torch.nn.functional as F
 
-    picture = torch.from_numpy(np.ascontiguousarray(frame)).to(device).permute(2, 0, 1)[None]
-    picture = picture if in_bytes else picture.float()
+    picture = torch.from_numpy(np.ascontiguousarray(frame)).to(device).permute(2, 0, 1)[None].float()
     height, width = picture.shape[2:]
     rows, columns = (size_px * side // min(height, width) for side in (height, width))
     for size in ((height, columns), (rows, columns)):  # one after the other, each result in 8 bits, as PIL does
