@@ -35,6 +35,7 @@ LISTS = {
     "overlays": _HERE / "overlays/videos.json",
     "agencies": _HERE / "overlays/agencies.json",
     "camera": _HERE / "camera/videos.json",
+    "checks": _HERE / "checks/videos.json",
 }
 """The training videos of each network."""
 

@@ -57,7 +57,9 @@ def _example(image: Image.Image, time_s: float, label: Labels, video: Labels) ->
         truth["sideways"] = label.get("turns", 0) % 2 == 1
         if not covered or covered >= _LETTERED:
             truth["lettering"] = bool(covered)
-    return Example(image.crop(square.round().tolist()).resize((SIDE_PX, SIDE_PX), Image.Resampling.BICUBIC), truth, video)
+    return Example(
+        image.crop(square.round().tolist()).resize((SIDE_PX, SIDE_PX), Image.Resampling.BICUBIC), truth, video
+    )
 
 
 def constructed(real: Sequence[Example], rng: np.random.Generator) -> Iterator[Example]:

@@ -2,12 +2,13 @@
 
     python -m tests.networks.checks.train FOLDER HEADS.npz
 
-FOLDER holds tuning videos of the benchmark of clean clips. Each head is a logistic regression on CLIP's embeddings of
-their frames, which are model-labelled, and of copies with a constructed flaw. The figures that it prints are from
-cross-validation, in which whole repositories are held out.
+FOLDER holds the videos of videos.json, whose labels are in the tuning part of the benchmark of clean clips. Each head
+is a logistic regression on CLIP's embeddings of their frames, and of copies with a constructed flaw. The figures that
+it prints are from cross-validation, in which whole repositories are held out.
 """
 
 import argparse
+import json
 import zlib
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,7 +23,7 @@ from curation.weights.registry import Choice, load
 from tests.benchmarks.clean_clips import clean
 from tests.benchmarks.clean_clips.clean_labels import find_videos
 from tests.networks.checks.examples import Example, constructed, real_examples, repository
-from tests.networks.videos import may_train_on
+from tests.networks.videos import LISTS
 
 _DECAY = 2e-5
 _FOLDS = 5
@@ -70,7 +71,9 @@ def main() -> None:
     parser.add_argument("heads", type=Path)
     options = parser.parse_args()
     videos = find_videos(options.folder, "tuning", lists=clean.LISTS)
-    real = [each for path, video in videos.items() if may_train_on(video) for each in real_examples(path, video)]
+    allowed = {video["sha256"] for video in json.loads(LISTS["checks"].read_text())}
+    videos = {path: video for path, video in videos.items() if video["sha256"] in allowed}
+    real = [each for path, video in videos.items() for each in real_examples(path, video)]
     examples = [*real, *constructed(real, np.random.default_rng(0))]
     tower = load(Choice(CHECK_MODEL, CHECK_MODEL.weights)).tower
     vectors = tower.embed_images([np.asarray(each.image) for each in examples]).astype(np.float16).astype(float)
