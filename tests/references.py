@@ -53,7 +53,7 @@ ALIKE = {
 def scores(default: bool) -> str:
     """The scores of a job with the default spec, or all others."""
     scorers = {name: scorer for scorer in SCORERS for name in columns_of([scorer])}
-    spec, rows = Spec(input={"uris": ["videos"]}), []
+    spec, rows = Spec(input={"uris": ["videos"]}, scores={"checks": "on"}), []
     for name, column in (columns_of(SCORERS) | {each.column: each for each in SCORES}).items():
         if (spec.why_off(column.name) is None) != default:
             continue

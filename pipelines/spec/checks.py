@@ -36,10 +36,10 @@ def _for_new_dataset(spec: Spec) -> str:
 
 
 def stored_checks(dataset: str) -> str | None:
-    """Return `scores.checks` of a dataset's job, or None if there is none."""
+    """Return `scores.checks` of a dataset's job, or None if there is none. Up to 0.12, no job made any."""
     with suppress(SpecError, AttributeError):  # `open_output` names what is wrong with the job
         stored = stored_job(dataset).get("scores", {}).get("checks")
-        return str(stored) if stored in ("on", "off") else "skipped"
+        return str(stored) if stored in ("on", "skipped") else "off"
     return None
 
 
@@ -54,7 +54,7 @@ def with_rules_of_new_checks(spec: Spec) -> Spec:
 
 def skipped_check_lines(spec: Spec) -> list[str]:
     """Say what the finished job has not looked for, unless that was asked."""
-    if spec.scores.motion != "coarse" or stored_checks(spec.output) != "skipped":
+    if stored_checks(spec.output) != "skipped":
         return []
     return [
         "No pretrained model has checked these clips for large lettering, cards and collages, or footage on its side.",

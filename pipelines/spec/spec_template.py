@@ -45,6 +45,8 @@ scores:
     gpus: auto            # per actor: 0.25 is a quarter of one, 0 none. auto: the stages share the available GPUs
     actors: auto          # by measured cost; or a number, or [1, 4]: a pool that grows while work waits
     batch: 12             # frames per call of the network
+  checks: auto            # CLIP looks for lettering, cards and footage on its side: on or off. auto: the dataset's;
+                          # for a new one on, unless its weights cannot be downloaded
   expensive: auto         # which clips get captions and learned flow. kept: those that pass the cheap filters.
                           # all: every clip. auto: kept with the profile small, else all
   versions:               # 1 or 2. auto: the dataset's, and 2 for a new one

@@ -18,6 +18,7 @@ from curation.rules.choices import choices_of, with_changes
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG, EXTENDS, NO_MASKS, Rule, Rules, RulesError, is_decision, parse_rules
 from curation.rules.sampling_rules import COPIES, SPLIT
+from curation.scorers.embedding import checks
 from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import job_decision, names, read_decision, saved_name, with_choices
@@ -56,7 +57,7 @@ def preset_rules(
 ) -> Rules:
     """A preset's rules, as far as the dataset has their scores; see also `with_job_rules`."""
     rules, left_out = fitted(name, scores)
-    if left_out:
+    if left_out := [name for name in left_out if name not in checks.COLUMNS]:  # the job's summary speaks of those
         say(f"preset {name}: left out, because no clip of this dataset has the score: {', '.join(left_out)}")
     if partly := partly_measured(rules.as_data()["rules"], scores, crop=rules.crop):
         say(f"preset {name}: {PARTLY_APPLIED}: {', '.join(partly)}")
