@@ -5,10 +5,10 @@ import copy
 from curation.scorers.aesthetic import Aesthetic
 from curation.scorers.audio.scorer import Levels
 from curation.scorers.captions.scorer import Captions
+from curation.scorers.checks import Checks
 from curation.scorers.continuity import Continuity
 from curation.scorers.damage.scorer import Damage
 from curation.scorers.duplicates.scorer import Fingerprint, Signature
-from curation.scorers.embedding.checks import Checks
 from curation.scorers.embedding.scorer import Drift, Embedding
 from curation.scorers.faces import Faces
 from curation.scorers.flaws.playback import Playback

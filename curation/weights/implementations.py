@@ -368,9 +368,7 @@ SEARCH_MODEL = "siglip2_b16"
 Chosen by tests/benchmarks/similarity/concepts.py.
 """
 
-CHECK_MODEL = replace(
-    IMPLEMENTATIONS["similarity"]["clip_vit_b32_openai"], loads="curation.scorers.embedding.checks:CheckModel"
-)
+CHECK_MODEL = replace(IMPLEMENTATIONS["similarity"]["clip_vit_b32_openai"], loads="curation.scorers.checks:CheckModel")
 """The model of `scores.checks`. Its weights, and so its name and role, are those of the CLIP that its heads read."""
 
 SUCCESSORS = {"nsfw": ("open_nsfw", "falconsai_vit")}

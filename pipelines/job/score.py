@@ -12,7 +12,7 @@ from curation.clips.delivery import BOX_COLUMNS
 from curation.dataset.large_columns import id_numbers
 from curation.plural import plural
 from curation.rules.repairs import limit_of
-from curation.scorers.embedding import checks
+from curation.scorers import checks
 from curation.weights.implementations import PROFILES
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision

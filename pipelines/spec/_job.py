@@ -24,11 +24,11 @@ from curation.rules.columns import BUILT_IN, WITHOUT_COLUMN, filterable
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import Rule, RulesError, parse_rules
 from curation.rules.sampling_rules import COPIES
+from curation.scorers import checks
 from curation.scorers.built_in import SCORERS, built_in_scorers
 from curation.scorers.captions import fields
 from curation.scorers.captions.scorer import Captions
 from curation.scorers.concepts.scorer import FRAMES, ROLE, Question, concept_column, prompt_for
-from curation.scorers.embedding import checks
 from curation.scorers.motion.scorer import Motion
 from curation.scorers.text.scorer import Text as TextScorer
 from curation.scoring.column import Column, all_fields
@@ -188,8 +188,8 @@ class Spec(_Section):
                 raise ValueError(f"decision.rules.{rule.score}: {off}, so no clip has this score")
 
     def _why_never(self, score: str) -> str | None:
-        """`why_off`, but a check counts as made until that is settled."""
-        return None if score in checks.COLUMNS and self.scores.checks == "auto" else self.why_off(score)
+        """`why_off`, but whether the checks are made is settled only when the job starts."""
+        return None if score in checks.COLUMNS else self.why_off(score)
 
     def gate_rules(self) -> tuple[Rule, ...]:
         return self._parsed("gates", self.gates)

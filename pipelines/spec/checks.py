@@ -5,7 +5,7 @@ import shlex
 from contextlib import suppress
 
 from curation.rules import presets
-from curation.scorers.embedding.checks import COLUMNS
+from curation.scorers.checks import COLUMNS
 from curation.weights.fetch import is_at_hand
 from curation.weights.implementations import CLIP_B32
 from pipelines.errors import Refused
@@ -16,17 +16,23 @@ from pipelines.spec.earlier_job import earlier_dataset
 
 
 def with_settled_checks(spec: Spec) -> Spec:
-    """Return the spec without `scores.checks: auto`. This may download the model.
+    """Return the spec without `scores.checks: auto`, and without a preset's rules on checks that are not made.
+
+    This may download the model.
 
     Raises:
-        Refused: a rule needs a check that cannot be made.
+        Refused: a rule of the user's needs a check that cannot be made.
     """
     if spec.scores.checks == "auto":
         spec = spec.with_checks(stored_checks(earlier_dataset(spec)) or _for_new_dataset(spec))
+    if spec.scores.checks == "on" or {*spec.gates, *spec.decision.rules}.isdisjoint(COLUMNS):
+        return spec
+    rules = dict(spec.decision.rules)
     for name in COLUMNS:
-        if spec.scores.checks != "on" and name in {*spec.gates, *spec.decision.rules}:
+        of_presets = [presets.read(tier)["rules"][name] for tier in presets.TIERS]
+        if name in spec.gates or rules.pop(name, None) not in (None, *of_presets):
             raise Refused(f"the rule on {name} needs scores.checks=on, and that is {spec.scores.checks}")
-    return spec
+    return spec.with_decision(rules=rules)
 
 
 def _for_new_dataset(spec: Spec) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 from curation.rules import presets
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG
-from curation.scorers.embedding import checks
+from curation.scorers import checks
 from curation.scorers.overlays.scorer import Overlays
 from curation.storage.storage import Storage
 from curation.storage.store_cache import as_listed
@@ -51,7 +51,7 @@ def with_preset(spec: Spec, say: Callable[[str], object] = lambda line: None) ->
         kept = _as_applied(kept, stored)
         if stored.decision.rules.get(AMONG) == {} and not adopts:  # its percentages stay of all clips
             spec = spec.with_decision(rules={AMONG: {}} | spec.decision.rules)
-    if not (changes := _changes(kept, newest)):
+    if not (changes := _changes(kept, newest, spec)):
         return _with_rules(spec, name, newest, say)
     if not adopts:
         say(
@@ -135,14 +135,15 @@ def store_preset(storage: Storage, spec: Spec) -> None:
     storage.write(PRESET_FILE, json.dumps({name: preset}).encode())
 
 
-def _changes(before: Preset, after: Preset) -> dict[str, str]:
-    """Return, by score, how its rule has changed."""
+def _changes(before: Preset, after: Preset, spec: Spec) -> dict[str, str]:
+    """Return, by score, how its rule has changed. Those on checks that the job does not make do not count."""
 
     def words(rule: Mapping[str, Any] | None) -> str:
         return ", ".join(f"{key} {value}" for key, value in rule.items()) if rule else "off"
 
     old, new = before["rules"], after["rules"]
-    changed = (score for score in old | new if old.get(score) != new.get(score))
+    unchecked = () if spec.scores.checks == "on" else checks.COLUMNS
+    changed = (score for score in old | new if old.get(score) != new.get(score) and score not in unchecked)
     return {score: f"{score} from {words(old.get(score))} to {words(new.get(score))}" for score in changed}
 
 
@@ -158,10 +159,11 @@ def _with_rules(spec: Spec, name: str, preset: Preset, say: Callable[[str], obje
     for score, rule in preset["rules"].items():
         if score in spec.decision.rules:
             continue
-        if score in checks.COLUMNS and spec.scores.checks != "on":  # the summary speaks of those
-            continue
+        if score in checks.COLUMNS:
+            if spec.scores.checks in ("off", "skipped"):  # the summary speaks of those
+                continue
         # Whether the inputs have captions is not known yet, and a preset's rule must not refuse the job later.
-        if off := spec.with_input_columns({}).why_off(score):
+        elif off := spec.with_input_columns({}).why_off(score):
             skipped[off].append(score)
             continue
         data = spec.model_dump(mode="json")

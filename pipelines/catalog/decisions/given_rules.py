@@ -18,7 +18,7 @@ from curation.rules.choices import choices_of, with_changes
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import AMONG, EXTENDS, NO_MASKS, Rule, Rules, RulesError, is_decision, parse_rules
 from curation.rules.sampling_rules import COPIES, SPLIT
-from curation.scorers.embedding import checks
+from curation.scorers import checks
 from curation.weights.retired import retired_model
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import job_decision, names, read_decision, saved_name, with_choices

@@ -27,13 +27,15 @@ COLORS = (
     *("#96603a", "#6cb8e8", "#a8348a", "#f4b183", "#6b7a1e", "#3b4fa8", "#c5b0e8"),
     *("#5d4a7e", "#1f8fd6", "#ff6f4d", "#2e7d32", "#b5a642", "#d44fd0", "#9ccc9c"),
     *("#8c2f39", "#a6b8f0", "#f7a1a8", "#c9a27e", "#c6d94a", "#2f62b5", "#b85c00"),
+    *("#7a5c00", "#ff3d8b"),
 )
 """They show on light and on dark pages. Teal is left to the kept clips, and grey to footage that is in no clip."""
 _BY_COLOR = (
     *("motion.coarse", "text_area", "crop_loss", "slideshow", "title_card", "exposure", "sharpness"),
-    *("graphics", "continuity", COPIES, "animated_still", "aesthetic", "similarity", "overlay_left"),
+    *("graphics", "continuity", COPIES, "lettering", "aesthetic", "similarity", "overlay_left"),
     *("black", "screen_recording", "inset", "split_screen", "block_damage", "shake", "stutter"),
     *("true_fps", "replayed", "flicker", "scan", BALANCE, BY_HAND.name, "motion.flow"),
+    *("composed", "sideways"),
 )
 """The filters that have the `COLORS`. Those that drop clips most often have the first, which differ most."""
 _TEAL_HUES = range(150, 200)

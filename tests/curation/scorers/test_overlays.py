@@ -322,7 +322,7 @@ def test_a_large_picture_in_picture_drops_the_clip() -> None:
 def test_a_photo_with_zoom_and_flashes_is_an_animated_still() -> None:
     photo = luma(*SHOTS[0])[0]
     frames = [cv2.add(warped(photo, -8 * k, -4 * k, 1 + 0.03 * k), 50 * (k == 3)) for k in range(6)]
-    assert not passes("animated_still", still_fraction(np.stack(frames)))
+    assert not passes("slideshow", still_fraction(np.stack(frames)))
 
 
 def curated(tmp_path: Path, filters: str) -> dict[str, float]:

@@ -104,7 +104,7 @@ def test_the_recipe_warns_of_a_stage_that_is_less_clean_than_the_one_before(tmp_
     decide(tmp_path, "paper", "paper-exact")
     decide(tmp_path, "finetune", "finetune")
     (warning,) = (note for note in recipe(str(tmp_path), {}, tiny=True).notes if note.startswith("warning"))
-    assert "paper may keep bars, logos or flaws that default removes, as it lacks the crop, animated_still" in warning
+    assert "paper may keep bars, logos or flaws that default removes, as it lacks the crop, black" in warning
 
 
 def test_the_mini_recipe_fits_its_own_network(tmp_path):

@@ -1,4 +1,4 @@
-"""Fits the heads of curation/scorers/embedding/checks.npz, in a few minutes on a CPU.
+"""Fits the heads of curation/scorers/checks.npz, in a few minutes on a CPU.
 
     python -m tests.networks.checks.train FOLDER HEADS.npz
 
@@ -17,7 +17,7 @@ import numpy as np
 from scipy.optimize import minimize
 from scipy.special import expit
 
-from curation.scorers.embedding.checks import COLUMNS
+from curation.scorers.checks import COLUMNS
 from curation.weights.implementations import CHECK_MODEL
 from curation.weights.registry import Choice, load
 from tests.benchmarks.clean_clips import clean

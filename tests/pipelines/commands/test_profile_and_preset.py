@@ -63,7 +63,9 @@ def test_a_dataset_keeps_its_preset_and_rules_until_others_are_named(
     started: list[Spec], tmp_path: Path, preset: str
 ) -> None:
     def decision(options: str) -> Decision:
-        assert CliRunner().invoke(curate.command, f"videos -o {tmp_path} {options}").exit_code == 0
+        assert (
+            CliRunner().invoke(curate.command, f"videos -o {tmp_path} --set scores.checks=on {options}").exit_code == 0
+        )
         return started[-1].decision
 
     first = decision(f"--preset {preset} --set decision.rules.height.min=240 --set on_error=keep")

@@ -95,6 +95,7 @@ def test_a_rule_on_a_check_is_refused_only_where_it_cannot_be_made(
     spec = job(tmp_path / "out", decision={"rules": {"lettering": {"max": 0.3}}})
     assert with_preset(with_settled_checks(spec)).decision.rules["lettering"] == {"max": 0.3}
     without_weights(monkeypatch, tmp_path)
+    assert "lettering" not in with_settled_checks(with_preset(job(tmp_path / "out"))).decision.rules
     with pytest.raises(Refused, match=r"lettering needs scores\.checks=on"):
         with_settled_checks(spec)
 

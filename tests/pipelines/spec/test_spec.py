@@ -154,7 +154,7 @@ def test_the_spec_has_few_keys() -> None:
     def count(data: Any) -> int:
         return sum(1 + count(value) for value in data.values()) if isinstance(data, dict) else 0
 
-    assert count(yaml.safe_load(TEMPLATE)) <= 94
+    assert count(yaml.safe_load(TEMPLATE)) <= 95
 
 
 def test_roles_have_short_forms(tmp_path: Path) -> None:
