@@ -46,6 +46,8 @@ _PAUSE = 0.2  # below this probability, one place is as good as another
 # What a split costs, where one in the middle of speech costs 1:
 _UNEVEN_COST = 0.3  # for each maximum length that it lies from the even split
 _EXTRA_PIECE_COST = 0.15
+_STEADY_FRAMES, _REORDERED_FRAMES = 30, 4  # at a video's end
+_SKIPPED_STEP = 1.75  # times the usual one; telecine has 1.5
 
 
 @dataclass(frozen=True)
@@ -97,6 +99,7 @@ def plan(
     lost_transition = lost_short = lost_keyframe = 0
     stored = _as_stored(info, cuts) if mode == "keyframe" else cuts
     edges = [(cut.start_frame, cut.end_frame) for cut in stored] + [(frame, frame) for frame in info.breaks]
+    edges += [(frame, frame) for frame in _ragged_end(info)]
     shots, transitions = _shots(info.frames, edges)
     for start, end in transitions:
         lost_transition += film.stated_length(start, end)
@@ -131,6 +134,19 @@ def plan(
         lost_short_pts=lost_short,
         lost_keyframe_pts=lost_keyframe,
     )
+
+
+def _ragged_end(info: VideoInfo) -> list[int]:
+    """Return the frame, if any, after which a video of a steady rate skips some, as one that was cut by copying does.
+
+    Its last B-frames were stored after the cut.
+    """
+    steps = np.diff(info.pts[-_STEADY_FRAMES:])
+    if len(steps) <= 2 * _REORDERED_FRAMES or len(info.anchors) == info.frames:
+        return []
+    is_long = steps > _SKIPPED_STEP * steps.min()
+    from_end = len(steps) - int(is_long.argmax())
+    return [info.frames - 1 - from_end] if is_long.any() and from_end <= _REORDERED_FRAMES else []
 
 
 def _as_stored(info: VideoInfo, cuts: Sequence[Cut]) -> Sequence[Cut]:

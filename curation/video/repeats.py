@@ -29,6 +29,7 @@ _MAX_KEYFRAMES = 0.25  # fraction of the repeats that may change nearly as much 
 _MIN_MOVING, _MIN_MOVING_FRAMES = 0.25, 12  # of a clip, for its pattern to be known
 _MIN_REPEATS, _MIN_REPEAT_FRAMES = 0.035, 3  # of the moving frames; 24 in 25 fps has 0.04
 _SINGLE_REPEATS = 0.75  # fraction of real frames above which a conversion never repeats a frame twice
+_HELD_TWICE = 0.49  # fraction of real frames below which it must
 _MAX_LEFT = 0.3  # fraction of the repeats that may lie outside the pattern
 _MAX_STILL = 0.1  # fraction of the repeats that may lie where too little moves to tell them
 _MAX_SHIFT_S = 0.095  # by which removing the repeats may move one frame in time against another
@@ -40,6 +41,7 @@ _CONVERSIONS = np.array(
 )
 """Fractions of the frames that are real after the usual conversions."""
 _NEAR = 0.1  # relative distance of a conversion that is tried from the measured fraction
+_EXACT = 0.015  # the same as an absolute one, where only a close fit counts
 _LEFT = np.linspace(0.03, _MAX_LEFT, 10)  # fractions of the repeats that a partial repair tries to leave
 _ROUNDED = 0.002  # relative distance from a whole or an NTSC rate that is taken for it
 _ANIMATION_FPS = (5.8, 8.6), (11.6, 12.4)  # drawings on fours and threes, which are often mixed; and on twos
@@ -176,6 +178,11 @@ def _candidates(changes: Changes) -> Iterator[list[float]]:
         return
     if measured > _SINGLE_REPEATS and dips.sum() < _MIN_REPEAT_FRAMES:  # these are still moments
         return
+    # A keyframe that repeats an image is noisy, and beside another repeat it is no dip.
+    slight = (changes < np.minimum(_DIP * _motion_around(changes), _KEYFRAME_NOISE))[moving]
+    least = float(1 - (repeats | slight).mean())
+    if least < min(_HELD_TWICE, (1 - _NEAR) * measured):
+        yield _CONVERSIONS[np.abs(_CONVERSIONS - least) < _EXACT].tolist()
     usual = _CONVERSIONS[np.abs(_CONVERSIONS / measured - 1) < _NEAR]
     removes_the_dips = 1 - usual >= (1 - _MAX_STILL) * dips.mean()
     yield usual[removes_the_dips].tolist()

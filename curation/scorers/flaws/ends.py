@@ -23,12 +23,38 @@ _FLAT_LEVELS = 0.5  # added to the detail, so that noise on a plain image is no 
 _NOISE = np.array([0.007, 0.008, 0.008, 0.027], np.float32)  # of each of `_changes`
 _LEAST_CONTRAST = 10.0  # levels; below it, a plain image would make much of its noise
 _SMALLEST_PX = 2
+_DETAIL, _STAYING = 0.2, 0.7  # the fraction of an image that counts as its detail, and how much of that must stay
+_SAME_LEVELS = 8
+_ENTERING = 0.5  # of the largest change, which a subject that enters also makes at the border
+_EXPOSURE = 0.1  # of the brightness, by which a camera adjusts to a subject that enters
 
 
 def end_change(run: Luma, rate_fps: float) -> float:
-    """Return how many times faster than its interior the worse end of these consecutive frames changes."""
-    end = _frames(_END_S, rate_fps)
-    return max(float(_relative_changes(side, rate_fps)[:end].max(initial=0)) for side in (run, run[::-1]))
+    """Return how many times faster than its interior the worse end of these consecutive frames changes.
+
+    It is at most `TRIMMED_FROM` where the scene stays, as when a subject enters it.
+    """
+    end, found = _frames(_END_S, rate_fps), []
+    for side in (run, run[::-1]):
+        change = float(_relative_changes(side, rate_fps)[:end].max(initial=0))
+        found.append(TRIMMED_FROM if change > TRIMMED_FROM and _scene_stays(side[: end + 1]) else change)
+    return max(found)
+
+
+def _scene_stays(frames: Luma) -> bool:
+    """Return whether most of the last frame's detail is in all the others, and what changes comes from a border.
+
+    A sticker appears inside the image.
+    """
+    slopes = cv2.morphologyEx(frames[-1], cv2.MORPH_GRADIENT, np.ones((3, 3), np.uint8))
+    is_detail = slopes >= np.quantile(slopes, 1 - _DETAIL)
+    differences = frames.astype(np.float32) - frames[-1]
+    exposures = np.median(differences, axis=(1, 2), keepdims=True)
+    changes = np.abs(differences - exposures).max(axis=0)
+    is_as_bright = np.abs(exposures).max() <= _EXPOSURE * frames[-1].mean()
+    at_border = max(changes[[0, -1]].max(), changes[:, [0, -1]].max())
+    stays = (changes[is_detail] <= _SAME_LEVELS).mean() >= _STAYING
+    return bool(is_as_bright and stays and at_border >= _ENTERING * changes.max())
 
 
 def settled_range(run: Luma, rate_fps: float) -> range:

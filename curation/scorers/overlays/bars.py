@@ -35,6 +35,7 @@ _OPEN = 0.05  # fraction of an image's rows that may be as plain as its bars
 _SEAM_PX = 3
 _SAME_BAR_PX = 2  # by which the seam of one bar varies from shot to shot
 _EDGE_PX = 4  # black edges up to so wide are too close to the frame's border for `_seams`
+_WIDEST_STRIPE = 0.05  # of the side; a wider plain band on one side is usually the sky or a wall
 _LIT = 0.5  # fraction of a line beside a black edge that must be clearly brighter
 _VISIBLE, _SHARP = 8, 0.15  # a sharp seam's step in levels, and the fraction of it that those behind it may have
 
@@ -87,7 +88,8 @@ def evenly(frames: np.ndarray, count: int) -> np.ndarray:
 def inside_bars(frames: Luma, of_source: Rect | None = None) -> Rect:
     """The image inside its bars. `of_source`, the result for the whole source, decides where a clip is too dark."""
     frames = evenly(frames, _FRAMES)
-    return _inside_wide_bars(frames, of_source).within(_inside_black_edges(frames.max(axis=0)))
+    inside = _inside_wide_bars(frames, of_source).within(_inside_black_edges(frames.max(axis=0)))
+    return inside.within(_inside_stripes(frames))
 
 
 def snapped(found: Rect, of_video: Rect, shape: Sequence[int]) -> Rect:
@@ -128,6 +130,25 @@ def _black_edge(brightest: Luma) -> int:
     if not 0 < black <= _EDGE_PX:
         return 0
     return black if (rows[black + 1] > 2 * rows[black - 1] + _BLACK).mean() >= _LIT else 0
+
+
+def _inside_stripes(frames: Luma) -> Rect:
+    """An encoder's padding or a faulty filter leaves a stripe of one colour, often green, along a single edge."""
+    _, height, width = frames.shape
+    left, top, right, bottom = map(_stripe, (frames.mT, frames, frames.mT[:, ::-1], frames[:, ::-1]))
+    return Rect(left, top, width - right, height - bottom)
+
+
+def _stripe(frames: Luma) -> int:
+    """The number of rows at the top that have one level in all frames, if they are few and end in a step."""
+    most = int(_WIDEST_STRIPE * frames.shape[1])
+    rows = frames[:, : most + 2].astype(np.int16)
+    level = np.median(rows[:, 0])
+    is_level = (np.abs(rows - level) <= 2 * _NOISE).mean(axis=(0, 2))
+    plain = int(np.argmin(is_level >= 0.97))
+    if level <= _BLACK or not 0 < plain <= most:
+        return 0
+    return plain if (np.abs(rows[:, plain + 1] - level) > 2 * _VISIBLE).mean() >= _PLAIN_SEAM else 0
 
 
 def _inside_wide_bars(frames: Luma, of_source: Rect | None) -> Rect:

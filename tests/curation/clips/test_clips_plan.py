@@ -1,5 +1,6 @@
 """Plans: every second is in a clip or in a named loss, and no span crosses a cut."""
 
+import subprocess
 from dataclasses import replace
 from fractions import Fraction
 
@@ -11,6 +12,7 @@ from hypothesis import strategies as st
 from curation.clips.plan import plan
 from curation.cuts.cut import Cut
 from curation.video.info import VideoInfo
+from curation.video.probe import probe
 from tests.curation.clips.film_info import film
 from tests.examples import examples
 
@@ -134,3 +136,15 @@ def test_impossible_lengths_and_modes_are_refused() -> None:
         plan(info, [], min_s=5, max_s=4)
     with pytest.raises(ValueError, match="smart, keyframe, exact"):
         plan(info, [], mode="fast")  # type: ignore[arg-type]
+
+
+def test_a_video_that_was_cut_by_copying_ends_before_its_missing_frames(tmp_path) -> None:
+    whole, piece = tmp_path / "whole.mp4", tmp_path / "piece.mp4"
+    coded = "-f lavfi -i testsrc=s=64x64:r=10:d=4 -pix_fmt yuv420p -x264-params bframes=3:b-adapt=0:scenecut=0"
+    subprocess.run(["ffmpeg", "-v", "error", *coded.split(), whole], check=True)
+    subprocess.run(["ffmpeg", "-v", "error", "-i", whole, "-frames:v", "30", "-c", "copy", piece], check=True)
+    assert [span.end_frame for span in plan(probe(whole), []).spans] == [40]
+    info = probe(piece)
+    (span,) = plan(info, []).spans
+    assert span.end_frame == 28
+    assert (span.end_pts - span.start_pts) * info.time_base == Fraction(28, 10)

@@ -91,3 +91,15 @@ def test_a_clip_that_must_not_be_trimmed_is_dropped(setting, tmp_path):
     clip = curated(with_sticker(), tmp_path, SourceSettings(**setting))
     assert clip.row["clean_start_frame"] is None
     assert clip.row["end_change"] > TRIMMED_FROM == presets.read("clean")["rules"]["end_change"]["max"]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("effect", [*EFFECTS, "subject"])
+def test_only_a_subject_that_leaves_a_fixed_scene_is_no_transition(effect):
+    frames = np.stack([shot()[0]] * 60)
+    if effect == "subject":
+        for number in range(8):
+            cv2.circle(frames[number], (14 - 5 * number, 40), 20, 0, cv2.FILLED)
+        assert end_change(frames, FPS) == TRIMMED_FROM
+    else:
+        assert end_change(begun_with(effect, frames, 8), FPS) > TRIMMED_FROM

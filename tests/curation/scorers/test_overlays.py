@@ -262,6 +262,14 @@ def test_black_edges_of_a_few_pixels_are_found(picture: Rect) -> None:
     assert inside_bars(frames) == picture
 
 
+@pytest.mark.parametrize("picture", [Rect(0, 0, 512, 280), Rect(2, 0, 512, 288)])
+def test_a_coloured_stripe_along_one_edge_is_found(picture: Rect) -> None:
+    footage = luma(*SHOTS[0])
+    frames = np.full_like(footage, 200)
+    picture.of(frames)[:] = picture.of(footage)
+    assert inside_bars(frames) == picture
+
+
 def test_captions_that_change_with_every_frame_are_found() -> None:
     frames = luma(*SHOTS[0]).copy()
     for frame, word in zip(frames, ["EVERY", "WORD", "COMES", "ALL", "ALONE"], strict=True):

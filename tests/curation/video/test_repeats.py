@@ -101,6 +101,14 @@ def test_a_repeat_that_is_coded_afresh_is_still_a_repeat() -> None:
     assert true_fps(changes, 30) == 24
 
 
+def test_keyframes_among_long_holds_do_not_hide_the_rate() -> None:
+    is_new = np.diff(np.arange(0.01, 75, 25 / 60).astype(int), prepend=0) > 0
+    changes = np.where(is_new, 9.0, 0.4)
+    changes[12::12] = np.maximum(changes[12::12], 2.3)
+    changes[11::12] = np.maximum(changes[11::12], 2.3)
+    assert true_fps(changes, 60) == 25
+
+
 def test_noisy_repeats_in_fast_motion_are_removed() -> None:
     changes = np.where(np.arange(150) % 2, 0.6, 12.0)
     changes[1::4], changes[75] = 2.5, 5.5
