@@ -1,5 +1,6 @@
 """Every task end to end from a tiny model's directory, and what each puts in front of the network."""
 
+import copy
 import warnings
 from dataclasses import replace
 
@@ -53,7 +54,8 @@ def test_task_samples_from_a_directory_and_reproduces_bit_for_bit(directories, m
 
 @pytest.mark.parametrize("task", list(FRAMES))
 def test_batches_and_memory_savers_change_nothing_but_rounding(models, task):
-    model = models[task]
+    # In float32, another CPU or number of threads alone can use up the tolerance.
+    model = replace(models[task], unet=copy.deepcopy(models[task].unet).double())
     plain = run(model)
     saving = run(model, model.options(two_pass=True, decode_chunk=1, offload=True, **QUICK))
     torch.testing.assert_close(saving, plain, atol=1e-4, rtol=0)
