@@ -11,7 +11,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 
 from curation.cluster.nodes import RayNode
 from model.commands.train import train
-from model.families.svd.cost import Shape, Workload
+from model.families.svd.cost import Shape, Workload, estimate_memory
 from model.network.attention import TemporalTransformerBlock
 from model.network.unet import UNetConfig, VideoUNet
 from model.training.checkpoints.checkpoint import Checkpointer
@@ -36,9 +36,9 @@ def run_file(compute="", stage=""):
     return parse_config(f"{{output: x, data: {{shards: [x]}}, compute: {{{compute}}}, stages: {stages}}}")
 
 
-def layout_on(nodes, memory=GIB, config=None, peak_tflops=1e-3, cores=12):
+def layout_on(nodes, memory=GIB, config=None, peak_tflops=1e-3, cores=12, frames=2):
     config = config or run_file()
-    workload = Workload(config.stages[0], UNetConfig.tiny(), Shape(1, 2, 8, 8, 2), 1.0, 0, True)
+    workload = Workload(config.stages[0], UNetConfig.tiny(), Shape(1, frames, 8, 8, 2), 1.0, 0, True)
     return choose_layout(config, workload, Hardware(nodes, int(memory), cores, peak_tflops))
 
 
@@ -74,8 +74,9 @@ def test_a_gpu_gets_as_many_decoders_as_its_rate_needs_also_on_ray():
 
 
 def test_less_memory_recomputes_only_what_does_not_fit_and_then_lowers_the_micro_batch():
-    roomy = layout_on((8, 8), peak_tflops=1e3)  # so fast that a micro-step needs all of the rank's 6 samples
-    tight = layout_on((8, 8), roomy.memory.total, peak_tflops=1e3)
+    # So fast that a micro-step needs all of the rank's 6 samples. With fewer frames, attention's padding dominates.
+    roomy = layout_on((8, 8), peak_tflops=1e3, frames=14)
+    tight = layout_on((8, 8), roomy.memory.total, peak_tflops=1e3, frames=14)
     assert roomy.compute.micro_batch == tight.compute.micro_batch == 6
     assert 0 < tight.compute.checkpointed_blocks < tight.planner.workload.blocks
     fewer = replace(tight.compute, checkpointed_blocks=tight.compute.checkpointed_blocks - 1)
@@ -86,6 +87,17 @@ def test_less_memory_recomputes_only_what_does_not_fit_and_then_lowers_the_micro
     totals = [each.memory.total for each in layouts]
     assert totals == sorted(totals, reverse=True)
     assert (layouts[-1].compute.micro_batch, layouts[-1].compute.encode_chunk) == (1, 1)
+
+
+def test_the_estimate_has_the_padding_of_flash_attention_over_frames():
+    def recomputed(precision):
+        compute = replace(layout_on((8,)).compute, checkpointing="none", checkpointed_blocks=None, precision=precision)
+        return estimate_memory(UNetConfig.tiny(), Shape(3, 2, 8, 8, 2), compute, ranks=1).recompute
+
+    assert (recomputed("bf16"), recomputed("fp32")) == (
+        3 * 8 * 8 * 128 * UNetConfig.tiny().block_out_channels[0] * 4,
+        0,
+    )
 
 
 def test_keys_of_the_run_and_of_the_stage_are_kept():
