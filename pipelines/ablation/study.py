@@ -28,6 +28,7 @@ import pyarrow.compute as pc
 from curation.dataset.copies import note_copy
 from curation.dataset.versions import Versions
 from curation.dataset.video_identity import VIDEO_COLUMNS, video_ids
+from curation.plural import plural
 from curation.rules.rules import Rules, parse_rules, write_share
 from curation.scorers.captions.kinds import CAPTION_ORDER
 from curation.storage.tars import TarWriter
@@ -313,7 +314,7 @@ def estimate(asked: Asked, folder: Path, start: Start, say: Callable[[str], None
         usable = {subset: clips - unusable for subset, clips in subsets.items()}
         comparisons.append(_with_draw(each, _drawn(name, usable, film, asked, survey["batch"])))
     if unusable:
-        survey["unusable"] += f", among the {len(sample)} clips that were tried"
+        survey["unusable"] += f", in a sample of {plural(len(sample), 'clip')}"
     return _study(folder, asked, comparisons, survey)
 
 

@@ -24,7 +24,7 @@ def best(size: Size, area: int, step: int) -> Size | None:
     return max((each for each in sizes if each[1]), key=lambda each: (_shown(each, size), each), default=None)
 
 
-def _cut(size: Size, clip: Size) -> float:
+def cut_off(size: Size, clip: Size) -> float:
     """The share of a clip's picture that is cut off when it is scaled to cover `size`."""
     ratio = (size[0] * clip[1]) / (size[1] * clip[0])
     return 1 - min(ratio, 1 / ratio)
@@ -32,7 +32,7 @@ def _cut(size: Size, clip: Size) -> float:
 
 def _shown(size: Size, clip: Size) -> float:
     """Pixels, less those that what is cut off would deserve."""
-    return math.prod(size) * (1 - _cut(size, clip))
+    return math.prod(size) * (1 - cut_off(size, clip))
 
 
 # ----------------------------------------------------------------------------------------------------------------------
@@ -321,7 +321,7 @@ def _comparison(limit: str, clips: Clips, fewer: Assigned, usual: Assigned) -> s
 
 def _cropped(clips: Clips, assigned: Assigned) -> str:
     """How many clips lose more than `MAX_CROP`; empty if none does."""
-    crops = {name: _cut(size, clips[name][0].size) for name, size in _sizes(assigned).items()}
+    crops = {name: cut_off(size, clips[name][0].size) for name, size in _sizes(assigned).items()}
     names = [name for name, crop in crops.items() if crop > MAX_CROP]
     if not names:
         return ""

@@ -116,7 +116,7 @@ class Planned:
     @property
     def cropped(self) -> float:
         """The fraction of its image that is cut off to give it its size's shape."""
-        return sizes._cut(self.size, (self.row["width"], self.row["height"]))
+        return sizes.cut_off(self.size, (self.row["width"], self.row["height"]))
 
     def pieces(self, model: Model | None) -> list[Piece]:
         """What each of its files shows."""
