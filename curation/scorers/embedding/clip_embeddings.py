@@ -17,7 +17,7 @@ import json
 import pickle
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -72,7 +72,9 @@ class ClipSimilarity:
             check_size(frame)
         if not frames:
             return np.zeros((0, self.dimension), np.float32)
-        return np.stack(list(map(self._int8_tower, frames)) if self._is_int8 else self._images.map(self._embed, frames))
+        if self._is_int8:
+            return np.stack(list(map(_int8_tower(self._path), frames)))
+        return np.stack(self._images.map(self._embed, frames))
 
     def embed_texts(self, texts: Sequence[str]) -> NDArray[np.float32]:
         """(N, dimension) unit vectors of N texts; what is longer than the text tower's context is cut off."""
@@ -104,27 +106,31 @@ class ClipSimilarity:
     def _model(self) -> Any:
         return self._loaded[0]
 
-    @cached_property
-    def _int8_tower(self) -> Any:
-        """It is built on first use, which a search by words never comes to."""
-        from safetensors import safe_open
-
-        from curation.scorers.embedding._clip_openvino import ImageTower
-
-        with safe_open(self._path / _TENSORS, "numpy") as file:
-            names = [name for name in file.keys() if name.startswith("visual.")]  # noqa: SIM118  # it is no mapping
-            return ImageTower(lambda name: file.get_tensor(f"visual.{name}").astype(np.float32, copy=False), names)
-
     def _embed(self, frames: Sequence[NDArray[np.uint8]]) -> list[NDArray[np.float32]]:
         import torch
 
-        settings = self._model.visual.preprocess_cfg
-        options = self.frame_short_side_px, settings["mean"], settings["std"], self._device
         with torch.inference_mode():
-            pictures = torch.cat([preprocess(frame, *options) for frame in frames])
+            pictures = torch.cat([self._pictures(frame) for frame in frames])
             with fast_autocast(self._device):
                 features = self._model.encode_image(pictures, normalize=False)
             return list(torch.nn.functional.normalize(features.float(), dim=-1).cpu().numpy())
+
+    def _pictures(self, frame: NDArray[np.uint8]) -> Any:
+        """(1, 3, S, S), what open_clip's own preprocessing gives: bicubic to the short side, centre crop, normalise."""
+        settings = self._model.visual.preprocess_cfg
+        return preprocess(frame, self.frame_short_side_px, settings["mean"], settings["std"], self._device)
+
+
+@lru_cache(maxsize=1)
+def _int8_tower(folder: Path) -> Any:
+    """The embeddings and the checks share it. It is built on first use, which a search by words never comes to."""
+    from safetensors import safe_open
+
+    from curation.scorers.embedding._clip_openvino import ImageTower
+
+    with safe_open(folder / _TENSORS, "numpy") as file:
+        names = [name for name in file.keys() if name.startswith("visual.")]  # noqa: SIM118  # it is no mapping
+        return ImageTower(lambda name: file.get_tensor(f"visual.{name}").astype(np.float32, copy=False), names)
 
 
 def _openai_config(folder: Path) -> dict[str, Any] | None:

@@ -69,7 +69,7 @@ def clip(spans: dict[str, Any], profile: str) -> None:
     old, new = load(choices["similarity"], int8=False), load(choices["similarity"])
 
     def padded(texts: Sequence[str]) -> np.ndarray:
-        return old._model.encode_text(old._tokenizer(texts), normalize=True).numpy()
+        return old._model.encode_text(old._loaded[1](texts), normalize=True).numpy()
 
     images = compared("CLIP, frames", frames, old.embed_images, new.embed_images, step=24)
     texts = compared("CLIP, texts", TEXTS * 4, padded, new.embed_texts, step=24)
