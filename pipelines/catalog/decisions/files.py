@@ -187,6 +187,8 @@ def saved_name(dataset: Dataset, name: str) -> str | None:
         job = read_yaml(read_migrated(dataset.storage, "job.yaml"))["decision"]
         saved = read_yaml(_record(dataset, check_name(job["name"])))
         has_rules = job["rules"].keys() & presets.read(name)["rules"].keys() <= saved["rules"].keys()
+        if name == presets.NONE:  # it always means all stored clips
+            has_rules = not saved["rules"]
         has_crop = job["crop"] != "auto" or saved.get("crop") == "auto"
         return job["name"] if job["preset"] == name and has_rules and has_crop else None
     except FileNotFoundError, ValueError, AttributeError, KeyError, TypeError:  # no job, or one without a preset
