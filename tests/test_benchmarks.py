@@ -35,6 +35,7 @@ SMOKE_RUNS = {
     "caption_fields VIDEOS": "most frequent label",
     "caption_servers --servers 2 --minutes 1": "| 2 | steady |",
     "cartoon_faces VIDEOS": "1 frames of 1 videos",
+    "checks VIDEOS": "| sideways |",
     "clean VIDEOS work": "faults of kept clips",
     "clean_footage VIDEOS work": "| jump_cuts |",
     "clean_text VIDEOS": "craft",

@@ -28,13 +28,13 @@ class Example:
     is_real: bool = True
 
 
-def real_examples(path: str, video: Labels) -> Iterator[Example]:
-    """Two frames of each labelled clip."""
+def real_examples(path: str, video: Labels, moments: Sequence[float] = _MOMENTS) -> Iterator[Example]:
+    """Frames of each labelled clip."""
     with av.open(path) as container:
         stream = container.streams.video[0]
         first_s = float((stream.start_time or 0) * stream.time_base)
         for label in video["clips"][: 2 * MAX_CLIPS]:
-            for time_s in np.interp(_MOMENTS, (0, 1), label["span_s"]):
+            for time_s in np.interp(moments, (0, 1), label["span_s"]):
                 container.seek(int((first_s + time_s) / stream.time_base), stream=stream)
                 frame = next((each for each in container.decode(stream) if each.time >= first_s + time_s), None)
                 if frame is not None:
