@@ -5,7 +5,7 @@
 The datasets are `hd` and `low-resolution` in the folder that clean.py has named, or that of a job on FOLDER. They get
 the decision `finetune`, whose clips are judged in the job's shards. WORK gets the contact sheets, and lets a second run
 skip finished videos. `--no-pixels` takes seconds: it trusts the stored ranges and crops, so it misses what an export
-does wrong, and it draws no sheets.
+does wrong, and it draws no sheets. With it, `--without-checks` ignores the rules on CLIP's checks.
 
 For `finetune`, every labelled clip of a video counts, and not only four. A clip is not usable for it if it is
 
@@ -15,13 +15,13 @@ For `finetune`, every labelled clip of a video counts, and not only four. A clip
 
 import argparse
 from collections import Counter, defaultdict
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import pyarrow.parquet as pq
 
 from curation.rules import presets
+from curation.scorers import checks
 from tests.benchmarks.clean_clips import clean, clean_run
 from tests.benchmarks.clean_clips import clean_labels as labels
 from tests.benchmarks.clean_clips.clean_labels import Delivered, Labels
@@ -63,8 +63,13 @@ def exported(dataset: Path, path: str, video: Labels, work: Path) -> list[Delive
     return [Delivered(**fields) for fields in found.get(path, ())]
 
 
+def _stored_clips(dataset: Path, decision: str, options: argparse.Namespace) -> Rows:
+    rows, ignored = clean_run.stored_clips(dataset, decision), checks.COLUMNS if options.without_checks else ()
+    return [row | {"reasons": [each for each in row["reasons"] if each.split()[0] not in ignored]} for row in rows]
+
+
 def _delivered(dataset: Path, videos: dict[str, Labels], options: argparse.Namespace) -> dict[str, list[Delivered]]:
-    kept = {row["clip_id"] for row in clean_run.stored_clips(dataset) if not row["reasons"]}
+    kept = {row["clip_id"] for row in _stored_clips(dataset, "default", options) if not row["reasons"]}
     planned = defaultdict(list)
     for part in sorted(dataset.glob("clips/*.parquet")):
         for row in pq.read_table(part).to_pylist():
@@ -75,8 +80,8 @@ def _delivered(dataset: Path, videos: dict[str, Labels], options: argparse.Names
     return {path: exported(dataset, path, videos[path], options.work) for path in planned}
 
 
-def _rows_by_video(datasets: Sequence[Path], decision: str, videos: dict[str, Labels]) -> dict[str, Rows]:
-    rows = [row for dataset in datasets for row in clean_run.stored_clips(dataset, decision)]
+def _rows_by_video(options: argparse.Namespace, decision: str, videos: dict[str, Labels]) -> dict[str, Rows]:
+    rows = [row for dataset in options.datasets for row in _stored_clips(dataset, decision, options)]
     return {path: [row for row in rows if row["source_uri"] == path] for path in videos}
 
 
@@ -117,7 +122,11 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--part", choices=("tuning", "test"), default="test")
     parser.add_argument("--each", action="store_true", help="list the faulty clips")
     parser.add_argument("--no-pixels", action="store_true", help="judge the stored ranges and crops, not the shards")
-    return parser.parse_args()
+    parser.add_argument("--without-checks", action="store_true", help="as if no pretrained model had looked")
+    options = parser.parse_args()
+    if options.without_checks and not options.no_pixels:
+        parser.error("--without-checks needs --no-pixels: the shards lack the clips that the checks drop")
+    return options
 
 
 def main() -> None:
@@ -130,10 +139,10 @@ def main() -> None:
         delivered |= _delivered(dataset, videos, options)
 
     print("clean")
-    rows = _rows_by_video(options.datasets, "default", videos)
+    rows = _rows_by_video(options, "default", videos)
     _print_tier("clean", delivered, videos, rows, options)
 
-    rows = _rows_by_video(options.datasets, FINETUNE, videos)
+    rows = _rows_by_video(options, FINETUNE, videos)
     unfit = _mark_unfit(videos, rows)
     print(f"{FINETUNE}; not usable for it: {unfit['too small']} too small, {unfit['too still']} too still")
     best = {path: [clip for clip in clips if is_kept(clip, rows[path])] for path, clips in delivered.items()}
