@@ -103,7 +103,8 @@ def _add_evidence(
                 most = 1 - (row.get("continuity") or 0)  # in the video, the detector also saw the frames around it
                 candidates = [(start, end, min(sure, most)) for start, end, sure in seen.candidates or ()]
                 seen = replace(seen, after_s=after / row["rate_fps"], candidates=seen.candidates and candidates)
-            seen = replace(seen, min_s=of_job.min_s, is_cut_already=of_job.is_cut_already)
+                seen = replace(seen, min_s=of_job.min_s)  # a corrected clip may be as short as a person has made it
+            seen = replace(seen, is_cut_already=of_job.is_cut_already)
             clip.evidence = (replace(seen, candidates=None) if of_job.is_cut_already else seen).as_bytes()
 
 

@@ -34,6 +34,7 @@ from workers.wire import messages, unpack
 log = logging.getLogger("clipmill.job")
 
 _MOST_CLIPS = 10  # a person waits for them, and so does every other edit
+_UNMEASURED = (*FAILURES, "too_short")
 
 
 def score_corrected(catalog: Catalog, clip_ids: Sequence[str]) -> None:
@@ -75,7 +76,7 @@ def _filtered_columns(dataset: Dataset) -> set[str]:
 
 
 def _measured(spec: Spec, dataset: Dataset, tasks: Sequence[Task], clip_ids: Collection[str]) -> Iterator[pa.Table]:
-    """Yield the new scores, without the clips on which a scorer has failed: an error would drop them."""
+    """Yield the new scores, without the clips that a scorer could not measure: an error would drop them."""
     crop_limit, wanted = _crop_limit(spec, dataset), measures_of_tasks(tasks)
     again = pa.table({"clip_id": list(clip_ids)})
     unscored = Unscored(dataset, wanted, None, spec.resources.segment, crop_limit=crop_limit, again=again)
@@ -92,7 +93,7 @@ def _measured(spec: Spec, dataset: Dataset, tasks: Sequence[Task], clip_ids: Col
 
 
 def _has_failed(row: dict[str, object], columns: Collection[str]) -> bool:
-    return any(str(row.get(f"{column}_error")).startswith(FAILURES) for column in columns)
+    return any(str(row.get(f"{column}_error")).startswith(_UNMEASURED) for column in columns)
 
 
 def _crop_limit(spec: Spec, dataset: Dataset) -> float | None:

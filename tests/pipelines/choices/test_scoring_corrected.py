@@ -47,3 +47,5 @@ def test_filters_judge_the_frames_that_a_correction_leaves(tmp_path):
     assert [clip.motion_coarse for clip in scored] == [first.motion_coarse, frozen.motion_coarse]
     clips.undo_edit()
     assert (kept("default"), kept("fast")) == ([whole.clip_id], [])
+    assert clips.trim_clip(whole.clip_id, end=0.3).motion_coarse is not None
+    assert kept("default") == [whole.clip_id], "it is not dropped for being too short to measure"
