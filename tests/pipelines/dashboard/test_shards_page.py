@@ -108,12 +108,14 @@ def test_shards_are_written_kept_and_released(laptop, address, out, run):
 
 def test_the_validation_split_is_shown_and_stale_scores_get_a_button(laptop, address, out, monkeypatch):
     monkeypatch.setattr("pipelines.export.shards._plans.stale_words", lambda _, *rest: stale_words(1, *rest))
+    laptop.goto(f"{address}/d/{out.name}/shards")
+    whole = laptop.locator("[data-export='default']")
+    expect(whole).to_contain_text("No clip is held out for validation.")
     held_out = decide(str(out), ALL | {"validation_split": {"fraction": "50%"}}, "split")
     clips = held_out["rules"]["validation_split"]["splits"]["validation"]["clips"]
     laptop.goto(f"{address}/d/{out.name}/shards")
     expect(laptop.locator("[data-export='split']")).to_contain_text(f"{clips} clips of")
-    whole = laptop.locator("[data-export='default']")
-    expect(whole).to_contain_text("No clip is held out for validation.")
+    expect(whole).to_contain_text(f"{clips} clips of")
     whole.get_by_role("button", name="Write shards").click()
     offer = laptop.get_by_role("link", name="Update the scores")
     expect(offer).to_have_attribute("href", f"/d/{out.name}/browse?decision=default&offer=rescore")

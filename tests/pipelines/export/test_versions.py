@@ -416,7 +416,7 @@ def test_a_clip_is_encoded_once_for_the_same_frames(root, monkeypatch):
     first = read(root / "shards/default", ["media"])
     assert few + added == len(first)
     clipmill.open(root).set_captions({min(first): "a dog"})
-    assert encodes("60%", rules=SPLIT) == encodes("60%", "other", size=(32, 32)) == 0
+    assert encodes("60%", rules=SPLIT) == encodes("60%") == encodes("60%", "other", size=(32, 32)) == 0
     assert read(root / "shards/other", ["media"]) == first
     assert not list(root.glob("versions/**/*.tar"))
     shutil.rmtree(root / "shards/default")
