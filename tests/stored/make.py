@@ -22,6 +22,7 @@ OF_EVERY_RELEASE = {
     "versions": make_additions.make_versions,
     "preset": make_datasets.make_preset,
     "exports": make_datasets.make_exports,
+    "tiers": make_datasets.make_tiers,
     "uploads": make_datasets.make_uploads,
     "wan": make_wan.make,
 }

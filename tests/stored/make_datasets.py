@@ -48,13 +48,13 @@ EXPORTS = SHARDS | TRAINER_FOLDERS
 def make_preset(place: Path) -> Path:
     """Make datasets with the preset `clean`.
 
-    videos/     pans over textures, from sharp to blurred, so that another threshold keeps other clips
+    videos/     discs over textures, from sharp to blurred, so that another threshold keeps other clips
     dataset/    they, curated with CURATE
     parts/0/    the first of two partitions of the same job, where the release has partitions
     """
     (place / "videos").mkdir()
     for seed, blur_px in enumerate(BLURS_PX):
-        (place / f"videos/{seed}.mp4").write_bytes(pan(seed, blur_px))
+        (place / f"videos/{seed}.mp4").write_bytes(encode(_scene(seed, blur_px), rate=24))
     run(*CURATE, "-o", place / "dataset")
     run(*CURATE, "-o", place / "parts/0", "--partition", "0/2")
     return place
@@ -82,13 +82,13 @@ def make_exports(place: Path) -> Path:
     answers.json          what the release said about the datasets and the exports
     """
     _write_varied_videos(place / "videos")
-    for command in JOBS.values():
-        run(*command)
+    for name, command in JOBS.items():
+        run(*command, *(["--preset", "none", "--set=input.opt_out=record"] if name == "plain" else []))
 
     plain, rules = place / "plain", place / "split.yaml"
     rules.write_text(yaml.safe_dump({"crop": "auto", "rules": {"validation_split": {"fraction": "40%"}}}))
     run("decide", plain, "--rules", rules, "--name", "split")
-    run("decide", plain, "--preset", "finetune", "--name", "finetune")
+    _decide_finetune(plain)
     run("decide", plain, "--rules", rules, "--name", "stale")
     run("export", plain, "--decision", "stale")
     run("edit", "drop", plain, "--source", "upright.mp4", "--decision", "stale")
@@ -101,6 +101,14 @@ def make_exports(place: Path) -> Path:
     assert all(answers.values()), "an export is empty"
     (place / "answers.json").write_text(json.dumps(answers))
     return place
+
+
+def _decide_finetune(dataset: Path, *options: str) -> None:
+    """Save that tier, with limits that small drawn videos can meet."""
+    rules, limits = dataset.with_name("finetune.yaml"), {"short_side": {"min": 100}, "sharpness": {"min": 0.3}}
+    limits |= {name: {"max": 1} for name in ("slideshow", "split_screen", "graphics")}
+    rules.write_text(yaml.safe_dump({"extends": "finetune", "rules": limits}))
+    run("decide", dataset, "--rules", rules, "--name", "finetune", *options)
 
 
 def _write_varied_videos(folder: Path) -> None:
@@ -133,6 +141,29 @@ def _scene(seed: int, blur_px: float = 0.65) -> np.ndarray:
         for top, left in ((10 + number, 20 + 3 * number), (80 - number // 2, 190 - 2 * number)):
             frame[top : top + 56, left : left + 56][inside] = disc[inside]
     return frames
+
+
+def make_tiers(place: Path) -> Path:
+    """Make a merged dataset with both tiers, for each of which a split was asked.
+
+    parts/0/, parts/1/   the partitions of one job
+    merged/              they, with the shards of the decisions `default` and `finetune`
+    answers.json         what the release said about it
+    """
+    (place / "videos").mkdir()
+    for seed in range(30, 40):
+        (place / f"videos/{seed}.mp4").write_bytes(encode(_scene(seed, 2.0 if seed == 30 else 0.65), rate=24))
+    merged = place / "merged"
+    for part in range(2):
+        run(*CURATE, "-o", place / f"parts/{part}", "--partition", f"{part}/2")
+    run("merge", place / "parts/0", place / "parts/1", "-o", merged)
+    run("decide", merged, "--validation", "50%")
+    _decide_finetune(merged, "--validation", "25%")
+    for name in ("default", "finetune"):
+        run("export", merged, "--decision", name)
+    answers = {"dataset": of_dataset(merged), "shards": of_shards(merged / "shards")}
+    (place / "answers.json").write_text(json.dumps(answers))
+    return place
 
 
 def make_uploads(place: Path) -> Path:

@@ -13,8 +13,8 @@ PLACE = Path("/tmp/clipmill-released")
 HERE = Path(__file__).parent
 ARCHIVES = sorted(HERE.glob("*.tar.xz"))
 """One for each release, called by its commit; `tests.stored.make` makes them."""
-NEWEST = HERE / "3bdbaa6.tar.xz"
-_WITH_JUMP_CUTS = ("a3424b7", "3bdbaa6")
+NEWEST = HERE / "8a85009.tar.xz"
+_WITH_JUMP_CUTS = ("a3424b7", "3bdbaa6", "8a85009")
 
 SAMPLE = ["image-to-video", "--model", f"{PLACE}/model", "--image", f"{PLACE}/picture.png"]
 SAMPLE += ["--seed", "5", "--steps", "2", "--size", "48x32"]

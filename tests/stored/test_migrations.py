@@ -70,7 +70,9 @@ def test_the_first_write_stores_what_readers_got_and_a_second_migration_changes_
         assert stored_format(storage) == max(STEPS)
         expected = before | in_memory | {FORMAT_FILE: storage.read(FORMAT_FILE)}
         assert files_of(storage) == expected
-        storage.remove(FORMAT_FILE)
+        storage.remove(FORMAT_FILE)  # as after a kill before it was written
+        if FORMAT_FILE in before:
+            storage.write(FORMAT_FILE, before[FORMAT_FILE])
         migrate(storage)
         assert files_of(storage) == expected
 

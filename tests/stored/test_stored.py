@@ -36,7 +36,7 @@ from tests.pipelines.job.in_process import in_process
 from tests.stored.answers import of_frames
 from tests.stored.stored import ARCHIVES, NEWEST, SAMPLE, unpacked
 
-WITH_ALL_SCORES = ("3bdbaa6",)  # releases after which no default score was added
+WITH_ALL_SCORES = ("3bdbaa6", "8a85009")  # releases after which no default score was added
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

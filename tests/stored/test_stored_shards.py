@@ -31,7 +31,8 @@ def tars(dataset: Path) -> dict[Path, bytes]:
 def test_exporting_again_changes_no_byte_of_a_shard(archive: Path) -> None:
     with unpacked(archive) as place:
         before = tars(place / "dataset")
-        assert "--renew" in run("export", place / "dataset")
+        has_earlier_keys = archive.name != "8a85009.tar.xz"
+        assert ("--renew" in run("export", place / "dataset")) == has_earlier_keys
         assert tars(place / "dataset") == before
 
 
