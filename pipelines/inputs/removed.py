@@ -40,6 +40,11 @@ class Removed(NamedTuple):
     aliases: tuple[str, ...] = ()
     copies: tuple[str, ...] = ()
 
+    def differs_in(self, size_bytes: int | None) -> bool:
+        """Return whether its file is known to have had another size."""
+        sizes = {alias.partition("/")[0] for alias in self.aliases if "/" in alias}
+        return size_bytes is not None and bool(sizes) and str(size_bytes) not in sizes
+
 
 def read_removed(storage: Storage) -> list[Removed]:
     """Raises Refused for a damaged line: ignoring it would bring a video back."""

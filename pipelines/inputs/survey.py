@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 import secrets
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 import duckdb
@@ -23,15 +23,16 @@ from curation.fetch.location import local_path
 from curation.fetch.pace import Pace
 from curation.fetch.passwords import Passwords
 from curation.fetch.store_urls import ALIAS_PATTERN, BUCKET_PATTERN, spellings, unsigned
-from curation.url_secrets import MAY_HAVE_PASSWORD, MAY_HAVE_SECRETS, without_passwords
+from curation.url_secrets import MAY_HAVE_PASSWORD, MAY_HAVE_SECRETS, without_passwords, without_secrets
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.spill import enough_room
 from pipelines.catalog.tables.sql import connect
+from pipelines.catalog.words.formatting import some_of
 from pipelines.inputs._given import CHANGED, Parts
 from pipelines.inputs.found import Found
 from pipelines.inputs.partition import Seen
 from pipelines.inputs.removed import NAME as REMOVED
-from pipelines.inputs.removed import read_removed
+from pipelines.inputs.removed import Removed, read_removed
 from pipelines.inputs.sources import SourceFile
 
 MEMORY = "256MB"
@@ -295,9 +296,9 @@ def survey(named: Named, dataset: Dataset, retry_failed: bool = False) -> Survey
             _insert(con, "stored", table.rename_columns(names), rows)
             rows += table.num_rows
         use_stored_spellings(con)
-        removed = [uri for each in read_removed(dataset.storage) for uri in spellings(each.source_uri)]
+        removed = {uri: each for each in read_removed(dataset.storage) for uri in spellings(each.source_uri)}
         _leave_out_removed(named, removed, dataset)
-        _leave_out_curated_in_parts(named, removed)
+        _leave_out_curated_in_parts(named, list(removed))
         _once_each(con, "named", "listed", size="arg_min(size, place)", version="arg_min(version, place)")  # if known
         _once_each(con, "done", "stored", **{name: f"arg_max_null({name}, place)" for name in names[1:]})
         retried = "done.status = 'failed'" if retry_failed else _MAY_PASS
@@ -317,11 +318,18 @@ def survey_again(named: Named, uris: Collection[str]) -> Survey:
     return Survey(named)
 
 
-def _leave_out_removed(named: Named, removed: list[str], dataset: Dataset) -> None:
-    if uris := [uri.encode(errors="surrogateescape") for uri in removed]:
-        named.con.register("removed", pa.table({"uri": pa.array(uris, pa.binary())}))
-        if gone := named.con.execute("DELETE FROM listed WHERE uri IN (FROM removed)").fetchall()[0][0]:
-            named.remarks.append(f"left out ({gone}): videos that are listed in {dataset.storage.url(REMOVED)}")
+def _leave_out_removed(named: Named, removed: Mapping[str, Removed], dataset: Dataset) -> None:
+    """The name decides, since other bytes there may be an edit of the removed video."""
+    if not (entries := {uri.encode(errors="surrogateescape"): each for uri, each in removed.items()}):
+        return
+    named.con.register("removed", pa.table({"uri": pa.array(list(entries), pa.binary())}))
+    if gone := named.con.execute("DELETE FROM listed WHERE uri IN (FROM removed) RETURNING uri, size").fetchall():
+        named.remarks.append(f"left out ({len(gone)}): videos that are listed in {dataset.storage.url(REMOVED)}")
+    if changed := {without_secrets(entries[uri].source_uri) for uri, size in gone if entries[uri].differs_in(size)}:
+        named.remarks.append(
+            f"not curated: {some_of(sorted(changed))}. A removed video had this path, and another size. "
+            "If it is another video now, as on a camera's next card, give it another name"
+        )
 
 
 def _leave_out_curated_in_parts(named: Named, removed: list[str]) -> None:

@@ -184,6 +184,8 @@ def _follow_files(spec: Spec, named: Named, dataset: Dataset, show: Callable[[in
         delete_sources(dataset, [*replaced, *work.copies_of(replaced, among="done")])
         named.remarks.append(f"--replace: deleted the clips of {plural(len(replaced), 'earlier video')}")
         work = surveyed()
+    elif spec.input.replace:
+        named.remarks.append(f"--replace: no earlier video was at {some_of(spec.input.replace)}, so none was deleted")
     if opened := work.opened_folders():
         compact_sources(dataset, without=pa.array(opened))
         work = surveyed()

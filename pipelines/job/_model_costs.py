@@ -42,6 +42,16 @@ _WORK = {
     "smolvlm2_500m_cautious": _SMOLVLM,
     "qwen3_vl_8b": Work(30.0, tokens=160),
 }
+_CPU_S_A_SECOND = {"dis": 2 * 0.011}
+"""Of a model that uses no GPU, for a second of a clip. Measured on one core of an AMD EPYC."""
+
+
+def cpu_seconds(tasks: Sequence[Task], clip_s: float) -> float | None:
+    """Return what a clip of this length costs a stage whose models use no GPU, if they are known."""
+    names = [choice.implementation.name for task in tasks for choice in task.choices.values()]
+    if not names or not set(names) <= _CPU_S_A_SECOND.keys():
+        return None
+    return clip_s * sum(_CPU_S_A_SECOND[name] for name in names)
 
 
 def gpu_seconds(tasks: Sequence[Task], clip_s: float, peak_tflops: float) -> float | None:

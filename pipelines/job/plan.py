@@ -129,9 +129,10 @@ def make_plan(
     spec = with_own_scorers(spec)
     stages_of = _stages_of(spec)
     if missing := [name for name, stages in stages_of.items() if not any(stage in rates.cpu_s for stage in stages)]:
+        estimate = "" if node.gpus else ", or give --node-gpus for an estimate of the models that use a GPU"
         raise PlanError(
-            f"the spec's {', '.join(missing)} did not run in the measured dataset; measure one curated with this spec, "
-            "or give --node-gpus for an estimate of the models that use a GPU"
+            f"the spec's {', '.join(missing)} did not run in the measured dataset; measure one curated with this spec"
+            f"{estimate}"
         )
     hours_of = {
         name: {stage: video_hours * rates.cpu_s[stage] for stage in stages if stage in rates.cpu_s}

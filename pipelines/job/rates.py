@@ -17,7 +17,7 @@ from pipelines.catalog.tables.sql import COSTS
 from pipelines.errors import Refused
 from pipelines.export.header_crops import EncodedPixels, encoded_pixels
 from pipelines.export.shards.video_format import has_header_crops
-from pipelines.job._model_costs import gpu_seconds
+from pipelines.job._model_costs import cpu_seconds, gpu_seconds
 from pipelines.job.curate import deferred
 from pipelines.job.custom_scorers import with_scorers
 from pipelines.job.resources.demands import workers_of
@@ -160,18 +160,20 @@ def measured(spec: Spec, dataset: Dataset, decision: str | None = None) -> Rates
 
 
 def with_estimates(spec: Spec, rates: Rates, peak_tflops: float) -> Rates:
-    """Add the stages that a job would put on a GPU of this peak, and that have run on none.
+    """Add the stages that a job would put on a GPU of this peak, and that have run on none; also CPU flow.
 
     Their CPUs decode the clips, which is taken to cost as much as shot detection.
     """
     spec = with_own_scorers(spec)
-    gpu_s = {}
+    cpu_s, gpu_s, decoding_s = {}, {}, rates.cpu_s.get("cuts", 0.0)
     for stage, tasks in by_stage(spec.scoring_tasks()).items():
-        for_a_clip = gpu_seconds(tasks, rates.clip_s, peak_tflops)
-        if for_a_clip and stage not in rates.gpu_s and workers_of(spec, tasks)[1].gpus != 0:
-            gpu_s[stage] = for_a_clip * rates.wanted.get(stage, rates.all_clips)
-    cpu_s = dict.fromkeys(gpu_s, rates.cpu_s.get("cuts", 0.0))
-    return replace(rates, cpu_s=rates.cpu_s | cpu_s, gpu_s=rates.gpu_s | gpu_s, estimated=tuple(gpu_s))
+        clips = rates.wanted.get(stage, rates.all_clips)
+        on_gpu, on_cpu = gpu_seconds(tasks, rates.clip_s, peak_tflops), cpu_seconds(tasks, rates.clip_s)
+        if on_gpu and stage not in rates.gpu_s and workers_of(spec, tasks)[1].gpus != 0:
+            cpu_s[stage], gpu_s[stage] = decoding_s, on_gpu * clips
+        elif on_cpu and stage not in rates.cpu_s:
+            cpu_s[stage] = decoding_s + on_cpu * clips
+    return replace(rates, cpu_s=rates.cpu_s | cpu_s, gpu_s=rates.gpu_s | gpu_s, estimated=tuple(cpu_s))
 
 
 def _encoded_pixels(clips: pa.Table) -> EncodedPixels:

@@ -18,6 +18,7 @@ from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import decision_parts, read_decision
 from pipelines.catalog.queries.cache import Catalog, open_catalog
 from pipelines.catalog.verdicts.outcome import checksum
+from pipelines.catalog.words.formatting import some_of
 from pipelines.errors import Refused
 from pipelines.job._inputs import with_stored_inputs
 from pipelines.job._stored_clips import Decided, mismatched_transcripts, score_clips, unscored_or_stale
@@ -33,6 +34,7 @@ from pipelines.spec import Spec
 from pipelines.spec.changes import write_job
 from pipelines.spec.checks import with_rules_of_new_checks
 from pipelines.spec.former_models import retired_role_warnings, with_former_models
+from pipelines.spec.presets import version_in
 from pipelines.store.unscored import Only, Unscored
 
 
@@ -78,6 +80,7 @@ def run_scoring(
         progress.warn(warnings)
         with told(dataset.storage, lambda ended: describe(progress, ended)), written(dataset):
             unscored = unscored_or_stale(spec, dataset, _decided(dataset, decision), crop_limit, only, columns)
+            measured = {column for part in unscored.parts for column in part.columns}
             progress.warnings += _said(unscored, decision or spec.decision.name)
             progress.warnings += _roles_off(asked) if not unscored.parts else []
             progress.warnings += not_run(spec) + retired_role_warnings(asked, spec)
@@ -96,6 +99,7 @@ def run_scoring(
                     score_clips(spec, dataset, mismatched, place, progress, show)
                     after_scores(catalog)
                 write_job(dataset.storage, asked)
+                progress.warnings += _unused_scores(spec, dataset, measured)
                 job = Job(spec, dataset, progress, show)
                 for step in closing_steps:
                     step(job)
@@ -148,6 +152,21 @@ def _roles_off(spec: Spec) -> list[str]:
         return []
     command = f"clipmill score {shlex.quote(spec.output)} --profile {shlex.quote(profile)}"
     return [f"turned off, and so not scored: {', '.join(off)}. To add them, run `{command}`"]
+
+
+def _unused_scores(spec: Spec, dataset: Dataset, measured: Collection[str]) -> list[str]:
+    """Say how to get the filters of the job's preset on the new scores. Unasked, no verdict changes."""
+    saved = saved_rules(dataset, spec.decision.name)
+    if saved is None:
+        return []
+    lacking = version_in(spec.output, spec.decision.preset_name)["rules"].keys() - {*saved, *spec.decision.rules}
+    if not (unused := sorted(name for name in lacking if name.replace(".", "_") in measured)):
+        return []
+    command = f"clipmill curate -o {shlex.quote(spec.output)} --add"
+    return [
+        f"decision {spec.decision.name} keeps its verdicts and crops. To apply its preset's filters on "
+        f"{some_of(unused, most=3)}, run `{command}` and then this command again"
+    ]
 
 
 def _said(unscored: Unscored, decision: str) -> list[str]:

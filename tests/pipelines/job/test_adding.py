@@ -152,6 +152,17 @@ def test_a_second_card_keeps_the_first_cards_clips_and_captions(curated: list[st
     assert curated == ["a.mp4"] * 2, "the first card is recognised"
 
 
+def test_another_file_at_a_removed_videos_path_is_named_with_the_way_to_add_it(curated: list[str]) -> None:
+    curate(f"a c -o out {SETTINGS}")
+    clipmill.remove("out", "a/a.mp4")
+    assert "a.mp4" not in curate("-o out --add")
+    shutil.copy("b/b.mp4", "a/a.mp4")
+    assert f"not curated: {Path('a/a.mp4').absolute()}" in curate("-o out --add")
+    Path("a/a.mp4").rename("a/next.mp4")
+    curate("-o out --add")
+    assert frames_by_path() == [(31, "a/next.mp4"), (32, "c/c.mp4")]
+
+
 def test_another_video_is_noticed_in_a_long_list(curated: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pipelines.inputs.sources.LONG_LIST", 0)
     Path("list.txt").write_text("a/a.mp4\nc/c.mp4\n")
@@ -170,6 +181,7 @@ def test_only_the_named_videos_are_replaced_at_once_or_later(curated: list[str])
     shutil.copy("new/004.mp4", "b/b.mp4")
     curate("-o out --add --replace a/a.mp4")
     assert frames_by_path() == [(31, "b/b.mp4#"), (33, "a/a.mp4"), (34, "b/b.mp4")]
+    assert "none was deleted" in curate("-o out --add --replace typo")
     curate("-o out --add --replace b")
     assert frames_by_path() == [(33, "a/a.mp4"), (34, "b/b.mp4")]
     assert "replace: []" in Path("out/job.yaml").read_text()

@@ -270,6 +270,11 @@ def test_captions_that_no_gpu_has_run_are_estimated_and_called_so(sample: Datase
     assert fast[4] == "estimated for the H100 from the models' arithmetic, not measured: flow, captions, images"
 
 
+@pytest.mark.parametrize("profile", ["offline", "small", "paper", "large"])
+def test_every_profile_is_priced_without_a_run_of_its_models(sample: Dataset, tmp_path: Path, profile: str) -> None:
+    assert "not measured: " in answer(sample, tmp_path, f"{{profile: {profile}}}")[4]
+
+
 def test_a_stage_that_has_run_on_a_gpu_or_is_kept_from_them_is_not_estimated(sample: Dataset) -> None:
     totals = Totals(cpu_s=40.0, gpu_s=80.0, segments=10)
     add_usage(sample.storage, Usage([StageUsage("text", "scores.text", "gpus", 1, 1.0, 0, totals)]))

@@ -164,6 +164,16 @@ def test_no_kill_loses_a_score_or_has_it_measured_twice(
         assert content(Dataset(moment)) == undisturbed
 
 
+def test_scores_that_are_turned_on_say_how_they_get_the_filters_of_a_job_that_had_them(here, tmp_path: Path) -> None:
+    small, out = {"input": {"uris": [str(small_bikes())]}, "decision": {"preset": "clean"}}, tmp_path / "out"
+    curate(job(out, **OFF, **small))
+    assert f"run `clipmill curate -o {out} --add`" in clipmill("score", out, "--set", "scores.motion=coarse").output
+    assert clipmill("curate", "-o", out, "--add").exit_code == 0
+    assert "keeps its verdicts" not in clipmill("score", out).output
+    whole = curate(job(tmp_path / "whole", **MOTION, **small))
+    assert read_decision(Dataset(out), "default")["clips"] == read_decision(whole, "default")["clips"]
+
+
 @pytest.mark.long
 def test_only_what_a_decision_keeps_then_the_rest(dataset: Dataset, here: InProcess) -> None:
     root = dataset.storage.local()
