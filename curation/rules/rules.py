@@ -474,6 +474,14 @@ def validation_fraction(decision: Mapping[str, Any]) -> float:
     return float(read_share(split["rule"]["fraction"], SPLIT))
 
 
+def column_split(decision: Mapping[str, Any]) -> dict[str, Any]:
+    """Return what an index of held-out shards says of a split by a column; nothing for any other decision."""
+    rule = decision["rules"].get(SPLIT, {}).get("rule", {})
+    if "split_by" not in rule:
+        return {}
+    return {"split_by": {"column": rule["split_by"], "fraction": float(read_share(rule["fraction"], SPLIT))}}
+
+
 def is_decision(data: Any) -> bool:
     """Whether data is what a decision recorded: each rule beside what it resolved to."""
     rules = data.get("rules") if isinstance(data, Mapping) else None

@@ -110,7 +110,7 @@ def _open_decision(storage: Storage, name: str) -> _Decision:
 
 def _subset(versions: Versions, listing: Listing, decision: _Decision) -> tuple[Listing, int]:
     """Return the subset's listing, and how many clips are missing. What the export holds out stays held out."""
-    from curation.rules.rules import validation_fraction
+    from curation.rules.rules import column_split, validation_fraction
     from curation.rules.sampling_rules import SPLIT
 
     kept, held_out = _kept_clips(versions.storage, decision)
@@ -134,6 +134,7 @@ def _subset(versions: Versions, listing: Listing, decision: _Decision) -> tuple[
     subset = {side: totals(its_shards) for side, its_shards in shards.items()}
     if has_split:
         subset[_VALIDATION]["validation_fraction"] = fraction
+        subset[_VALIDATION] |= column_split(decision.record)
     return subset, max(0, missing)
 
 

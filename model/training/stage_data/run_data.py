@@ -222,6 +222,8 @@ class RunData:
         if source.current_version() is None:
             raise DataError(f"{source} is no complete export; finish `clipmill export` first")
         pin, now = self._pin_of(source), _validation_fraction(source, source.current_hold())
+        if pin and pin.is_held:
+            _check_column_split(source, self._hold_name(pin.version))
         then = pin.validation_fraction if pin else now
         change = f"{source} now holds out {100 * now:g}% of the videos instead of {100 * then:g}%"
         if now < then:
@@ -332,6 +334,18 @@ def _is_gone(source: DataSource) -> bool:
         if is_passing(error):
             raise
         return True
+
+
+def _check_column_split(source: DataSource, hold: str) -> None:
+    """Raise DataError unless the newest version holds out every value of a column that the held one does."""
+    listings = (source.versions.listing(name) for name in (hold, source.current_hold()))
+    then, now = (listing.get("validation", {}).get("split_by") for listing in listings)
+    if then and not (now and now["column"] == then["column"] and now["fraction"] >= then["fraction"]):
+        options = f"--validation {100 * then['fraction']:g}% --split-by {then['column']}"
+        raise DataError(
+            f"{source} has another split now, so the run would train on its held-out videos. "
+            f"Decide it with `{options}`, and export it again"
+        )
 
 
 def _validation_fraction(source: DataSource, hold: str) -> float:

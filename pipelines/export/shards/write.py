@@ -54,7 +54,7 @@ from curation.dataset.made_from import OF_SHARDS, made_from, record_export
 from curation.dataset.shard_listing import FORMAT, add_version, check_format, totals, write_listing
 from curation.dataset.versions import Versions
 from curation.rules.repairs import limit_of, repairs_of
-from curation.rules.rules import validation_fraction
+from curation.rules.rules import column_split, validation_fraction
 from curation.storage.attempts import TASKS, revoke_runs
 from curation.storage.storage import Storage
 from curation.storage.store_cache import afresh, as_listed, forget_listings
@@ -294,6 +294,7 @@ def _export(
     indexes = {split: summary(shards[split], lost[split]) for split in folders}
     if splits:  # by which the trainer knows the held-out videos that have no clip here
         indexes[VALIDATION]["validation_fraction"] = validation_fraction(decision)
+        indexes[VALIDATION] |= column_split(decision)
     version = add_version(storage, top, indexes)
     versions.settle(indexes, version)
     record_export(versions, state, version, shard_limits._asdict())

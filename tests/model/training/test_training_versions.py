@@ -13,6 +13,7 @@ from torch.distributed.checkpoint.format_utils import dcp_to_torch_save
 import clipmill
 from curation.dataset import shard_summary
 from curation.dataset.versions import Versions
+from curation.rules.rules import parse_rules
 from curation.storage.storage import Storage
 from model.commands.train import train
 from model.data.shards import DataError
@@ -29,6 +30,7 @@ from model.training.stage_data.run_data import DataWatch, RunData
 from model.training.tools import validate as validate_module
 from model.training.tools.recipe import recipe
 from pipelines.api.whole_job import curate
+from pipelines.catalog.decisions.files import write_decision
 from pipelines.export.shards.write import export
 from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_runs import finish, signal_when, start
@@ -129,11 +131,13 @@ def test_a_stage_names_no_data_that_only_a_later_stage_reads(root, tmp_path):
     assert named == [[own], [f"best@{later}", own]]
 
 
-def test_an_update_that_would_train_on_held_out_videos_is_refused(root, tmp_path):
-    version, config = exported(root, rules=SPLIT)["version"], config_of(root, tmp_path / "run", 1)
+@pytest.mark.parametrize("column", [None, "source_id"])
+def test_an_update_that_would_train_on_held_out_videos_is_refused(root, tmp_path, column):
+    split = {"validation_split": SPLIT["validation_split"] | {"split_by": column}}
+    version, config = exported(root, rules=split)["version"], config_of(root, tmp_path / "run", 1)
     run(config)
     exported(root)
-    with pytest.raises(DataError, match="`--validation 50%`"):
+    with pytest.raises(DataError, match="`--validation 50% --split-by source_id`" if column else "`--validation 50%`"):
         update_data(config)
     assert holds(root) == [version]
 
@@ -227,8 +231,9 @@ def test_a_subset_is_refused_where_the_shards_would_give_other_clips(root):
 
 def test_the_recipe_needs_one_export_and_validate_reads_a_sample(root, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    decide(str(root), {"motion.coarse": {"drop_lowest": "30%"}} | SPLIT, "paper")
-    decide(str(root), BEST, "finetune")
+    scores = clipmill.open(root).catalog.now()  # as 0.12 saved them, with a split in one decision alone
+    for name, rules in (("paper", {"motion.coarse": {"drop_lowest": "30%"}} | SPLIT), ("finetune", BEST)):
+        write_decision(scores.dataset, scores, parse_rules(rules), name)
     made = recipe("data", {}, tiny=True)
     config = parse_config(made.text)
     assert not made.missing
