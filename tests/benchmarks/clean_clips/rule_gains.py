@@ -113,7 +113,6 @@ class Ablation:
     def _repairs(self, searched: list[tuple[Overlays, Any]]) -> list[Any]:
         repairs = []
         for scorer, clip in searched:
-            scorer._search._button_in.cache_clear()
             columns = self._score(scorer, clip)
             if isinstance(columns, dict):
                 place = [value for name, value in columns.items() if name.startswith("clean_")]
