@@ -29,7 +29,7 @@ NEVER_ONE = {
     "pipelines/choices/review/marks.py": {"len(mark.overlaid)", "len(mark.clips)"},
     "pipelines/dashboard/common/body_limit.py": {"limit.size"},
     "pipelines/dashboard/live/live_page.py": {"formatting.value(length / took)"},
-    "pipelines/job/execution/_opinions.py": {"slowness[str(actor.node)]:.0f"},
+    "curation/cluster/health.py": {"slowness:.0f"},
     "pipelines/service/jobs/scheduler.py": {"deaths"},
     "pipelines/trainers/run.py": {"model.extra_frames"},
 }

@@ -1,6 +1,6 @@
 """Score a clip as soon as it is corrected, so that the filters judge the frames that it has now.
 
-Only the scores that need no large model are measured here, in this process. `clipmill score` measures the others.
+Only the scores of a default job are measured here, in this process. `clipmill score` measures the others.
 """
 
 import logging
@@ -11,8 +11,10 @@ import pyarrow as pa
 
 from curation.clips.correction import CORRECTION, correction_of
 from curation.rules.repairs import limit_of
+from curation.scorers import checks
 from curation.scoring.plan import Task, given_by, only
 from curation.scoring.scorer import INSPECT
+from curation.weights.implementations import CHECK_MODEL
 from curation.weights.packaged import WeightsUnavailable
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import names, read_decision
@@ -51,7 +53,7 @@ def score_corrected(catalog: Catalog, clip_ids: Sequence[str]) -> None:
         return
     rows = corrected_rows_of(catalog.edits.refresh(), clip_ids, [CORRECTION])
     stale = {score for correction in map(correction_of, rows) if correction for score in correction.stale}
-    cheap = [replace(task, in_reader=True) for task in spec.scoring_tasks() if task.stage == INSPECT]
+    cheap = [replace(task, in_reader=True) for task in spec.scoring_tasks() if _is_default(task)]
     tasks = only(cheap, stale)
     if given_by(tasks).isdisjoint(_filtered_columns(dataset)):
         return
@@ -62,6 +64,13 @@ def score_corrected(catalog: Catalog, clip_ids: Sequence[str]) -> None:
         log.warning("the corrected clips keep their earlier scores: %s", error)
     with changing(dataset) as whole:
         judge_corrected(whole)
+
+
+def _is_default(task: Task) -> bool:
+    """Return whether a job without a profile has it. The checks read the embeddings, if these are of their model."""
+    models = {choice.implementation.name for choice in task.choices.values()}
+    is_check = models == {CHECK_MODEL.name} and task.columns[0].column in ("embedding", *checks.COLUMNS)
+    return is_check or task.stage == INSPECT
 
 
 def _filtered_columns(dataset: Dataset) -> set[str]:

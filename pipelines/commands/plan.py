@@ -144,7 +144,7 @@ def _use(plan: CorpusPlan) -> str:
     if not plan.gpu_hours:
         return f"{cores} and none of {counted(round(plan.gpus), 'GPU')}: no model of this job runs on one"
     gpus = f"{count(math.ceil(plan.gpu_hours / plan.balanced_hours))} of {counted(round(plan.gpus), 'GPU')}"
-    return f"{cores} and {gpus}; {count(math.ceil(plan.cpu_hours / plan.gpu_hours))} cores keep one GPU busy"
+    return f"{cores} and {gpus}; one GPU stays busy with {counted(math.ceil(plan.cpu_hours / plan.gpu_hours), 'core')}"
 
 
 def _show_details(plan: CorpusPlan, rates: Rates) -> None:

@@ -130,7 +130,7 @@ def preview(dataset: Dataset, order: Order, folder: Path | str | None = None) ->
         _plan_piece_captions(found, dataset, order)
     found.notes = [*notes(found, trainer), *found.notes]
     if model and (trimmed := [str(frames) for frames in order.lengths or () if model.fitting(frames) != frames]):
-        found.notes.append(f"{','.join(trimmed)} frames: shortened to {model.frame_step}n+1, as {trainer.name} would")
+        found.notes.append(f"--frames {','.join(trimmed)}: shortened to {model.frame_step}n+1, as {trainer.name} would")
     found.choices = _typed_choices(order, found)
     found.made_from = state | {"choices": _choices(order, found)}
     return found

@@ -61,6 +61,14 @@ def test_a_default_job_checks_its_clips_and_can_be_searched(videos: Path, tmp_pa
     assert names(clips.search("a cartoon rabbit")[:1]) == {"upright"}
 
 
+def test_a_clip_whose_lettering_is_cropped_away_is_checked_again(videos: Path, tmp_path: Path) -> None:
+    decision = {"preset": "none", "rules": {"lettering": {"max": 0.8}}}
+    with pytest.warns(UserWarning, match="lettering"):
+        clips = clipmill.curate(videos / "lettered.mp4", tmp_path / "out", decision=decision, progress=False)
+    clips.crop_clip(clips[0].clip_id, (0.0, 0.0, 0.2, 1.0))
+    assert names(clipmill.open(tmp_path / "out", "default")) == {"lettered"}
+
+
 def test_without_weights_a_job_says_so_and_keeps_its_verdicts_until_it_is_scored(videos: Path, tmp_path: Path) -> None:
     output, video = tmp_path / "out", videos / "sideways.mp4"
     with pytest.MonkeyPatch.context() as patch:

@@ -134,7 +134,7 @@ def test_simpletuner_gets_no_length_that_it_would_trim(root: Path, tmp_path: Pat
     assert {frames % 8 for frames in preview(dataset, order("simpletuner", model=model)).lengths} == {1}
     asked = preview(dataset, order("simpletuner", model=model, lengths=(45, 61)))
     assert asked.lengths == (41, 57)
-    assert "45,61 frames: shortened to 8n+1" in asked.notes[-1]
+    assert "--frames 45,61: shortened to 8n+1" in asked.notes[-1]
     record = {"trainer": "simpletuner", "model": model, "files": {"64x64x45/other-0001": {"dataset": "other"}}}
     (tmp_path / ".clipmill.json").write_text(json.dumps(record))
     assert {frames % 8 for frames in preview(dataset, order("simpletuner", model=model), tmp_path).lengths} == {1}
