@@ -138,7 +138,7 @@ def _limit(plan: CorpusPlan) -> str:
 def _use(plan: CorpusPlan) -> str:
     cores = f"{count(math.ceil(plan.cpu_hours / plan.balanced_hours))} of {counted(round(plan.cpus), 'core')}"
     if plan.partitions > 1:
-        cores += f" in {plan.partitions} partitions"
+        cores += f" in {counted(plan.partitions, 'partition')}"
     if not plan.gpus:
         return cores
     if not plan.gpu_hours:
