@@ -28,10 +28,11 @@ from pipelines.catalog.scores.snapshot import Snapshot, stored_rows
 Merits = dict[str, np.ndarray]
 """For each clip, values of which more is better, by the words for having more."""
 
-CORRECTED, _AUDIBLE = "a manual correction", "audible audio"
+CORRECTED, _WHOLE, _AUDIBLE = "a manual correction", "the whole shot", "audible audio"
 _IMAGE, _PIXELS, _BYTES = "a better image", "more pixels", "a larger file"
-ORDER = (CORRECTED, _AUDIBLE, _IMAGE, _PIXELS, _BYTES)
+ORDER = (CORRECTED, _WHOLE, _AUDIBLE, _IMAGE, _PIXELS, _BYTES)
 """The first merit in which two copies differ decides."""
+_EXCERPT = 0.6  # of its longest copy. Below the 0.7 at which clips were always copies, so their winners stay
 
 
 class _Factor(NamedTuple):
@@ -63,6 +64,10 @@ def merits_of(scores: Snapshot, places: np.ndarray, groups: np.ndarray, crop: bo
     parts = list(scores.map(_merits_in, wanted, crop, step="comparing copies", only=wanted))
     merits = {name: np.concatenate([part[name] for part in parts], dtype=np.float64) for name in parts[0]}
     merits[_IMAGE][np.isin(groups, groups[np.isnan(merits[_IMAGE])])] = 0  # it counts only if all copies have it
+    _, numbers = np.unique(groups, return_inverse=True)
+    longest_s = np.zeros(len(numbers))
+    np.maximum.at(longest_s, numbers, merits[_WHOLE])
+    merits[_WHOLE] = np.asarray(merits[_WHOLE] >= _EXCERPT * longest_s[numbers], np.float64)
     return merits
 
 
@@ -96,6 +101,7 @@ def _merits_in(part: PartScores, wanted: ClipSet, crop: bool) -> Merits:
     width, height = map(values, ("width.cropped", "height.cropped") if crop else ("width", "height"))
     return factors | {
         CORRECTED: np.asarray(clips["correction"].is_valid(), bool),
+        _WHOLE: values("duration_s"),
         _AUDIBLE: ~is_mute(clips),
         _IMAGE: np.where(has_signature, np.prod(list(factors.values()), axis=0), np.nan),
         _PIXELS: width * height,
