@@ -5,7 +5,7 @@ import json
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
+from functools import partial, reduce
 
 import click
 import pyarrow as pa
@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 from pyarrow import csv
 from pyarrow import json as arrow_json
 
-from curation.lists.files import ListError, check_width
+from curation.lists.files import ListError, check_width, open_list
 from curation.scorers.captions.kinds import CAPTION, CAPTION_ORDER
 from curation.storage.arrow_memory import arrow_file
 from curation.storage.storage import Storage
@@ -79,11 +79,9 @@ def _read(file: str) -> pa.RecordBatchReader:
             check_width(stored.metadata.num_columns, file)
             return pa.RecordBatchReader.from_batches(stored.schema_arrow, _batches(stored, file))
         data = Storage(file).read("")  # the types of text follow only from all its rows
-        read = (
-            partial(_read_jsonl, file)
-            if suffix == "jsonl"
-            else partial(_read_csv, file, "," if suffix == "csv" else "\t")
-        )
+        if suffix != "jsonl":
+            data = _as_utf8(data, file)
+        read = partial(_read_jsonl if suffix == "jsonl" else _read_csv, file)
         table = read(data, [])
         # Arrow makes floats of integers beyond 63 bits, such as hashes. As text they keep every digit.
         if huge := [name for name, column in zip(table.column_names, table.columns, strict=True) if _is_huge(column)]:
@@ -102,13 +100,34 @@ def _first_line(data: bytes) -> bytes:
     return io.BytesIO(data).readline().partition(b"\r")[0]
 
 
-def _read_csv(file: str, delimiter: str, data: bytes, as_text: list[str]) -> pa.Table:
+def _as_utf8(data: bytes, file: str) -> bytes:
+    with open_list(io.BytesIO(data), file, lambda line: click.echo(f"warning: {line}", err=True)) as (kind, text):
+        if kind != "text":
+            raise DatasetError(f"{file} is no text; save it as CSV")
+        return str(text.read()).encode()
+
+
+def _delimiter(header: bytes) -> str:
+    """Return the one that sets `clip_id` apart. Excel writes semicolons where numbers have a decimal comma."""
+    fitting = (each for each in ",;\t" if "clip_id" in (cell.strip('"\n') for cell in header.decode().split(each)))
+    return next(fitting, "\t" if b"\t" in header else ",")
+
+
+def _without_empty_cells(table: pa.Table) -> pa.Table:
+    """Leave out the empty rows and unnamed empty columns that a spreadsheet saves beside its content."""
+    columns = enumerate(zip(table.column_names, table.columns, strict=True))
+    table = table.select([place for place, (name, column) in columns if name or column.null_count < len(column)])
+    return table.filter(reduce(pc.or_, map(pc.is_valid, table.columns))) if table.num_columns else table
+
+
+def _read_csv(file: str, data: bytes, as_text: list[str]) -> pa.Table:
+    delimiter = _delimiter(_first_line(data))
     # An id such as 1234e567... must not become a number, nor the country "NA" a null.
     texts = dict.fromkeys(["clip_id", CAPTION, *CAPTION_ORDER, *as_text], pa.string())
     types = csv.ConvertOptions(column_types=texts, null_values=[""], strings_can_be_null=True)
     check_width(_first_line(data).count(delimiter.encode()) + 1, file)
     parsing = csv.ParseOptions(delimiter=delimiter, newlines_in_values=True)
-    return csv.read_csv(arrow_file(data), parse_options=parsing, convert_options=types)
+    return _without_empty_cells(csv.read_csv(arrow_file(data), parse_options=parsing, convert_options=types))
 
 
 def _read_jsonl(file: str, data: bytes, as_text: list[str]) -> pa.Table:

@@ -8,6 +8,8 @@ import click
 
 from curation.rules.rules import Rules, parse_rule, parse_validation
 from curation.rules.sampling_rules import BALANCE, SPLIT
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.decisions.shared_split import with_saved_split
 from pipelines.catalog.words.formatting import clip_count, clock, count, counted, percent, rule_words
 
 _OPTIONS = (
@@ -23,7 +25,11 @@ _OPTIONS = (
     click.option(
         "--validation", metavar="AMOUNT", help="Hold out so many videos, such as 2, or a percentage, in every decision."
     ),
-    click.option("--split-by", metavar="COLUMN", help="With --validation: hold out whole values, such as suppliers."),
+    click.option(
+        "--split-by",
+        metavar="COLUMN",
+        help="With --validation: hold out whole values, such as suppliers; '' for videos.  [default: as before]",
+    ),
 )
 
 
@@ -39,13 +45,21 @@ def given(chosen: dict[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in chosen.items() if value is not None}
 
 
+def with_saved_column(chosen: dict[str, Any], dataset: Dataset, name: str) -> dict[str, Any]:
+    """Return the options with the column that the split follows, so that another amount does not drop it."""
+    if chosen["validation"] is None or chosen["split_by"] is not None:
+        return chosen
+    saved = with_saved_split(dataset, Rules(), name).on(SPLIT)
+    return chosen | {"split_by": saved and saved.split_by}
+
+
 def applied(rules: Rules, chosen: dict[str, Any]) -> Rules:
     """The rules with what the options say. Raises RulesError."""
     by_name, asked = {rule.score: rule for rule in rules.rules}, given(chosen)
     if "split_by" in asked and "validation" not in asked:
         raise click.UsageError("--split-by needs --validation: how many values to hold out, or a percentage")
     if "validation" in asked:
-        by_name[SPLIT] = parse_validation(asked.pop("validation"), asked.pop("split_by", None))
+        by_name[SPLIT] = parse_validation(asked.pop("validation"), asked.pop("split_by", None) or None)
     if asked:
         saved = by_name[BALANCE].as_data() if BALANCE in by_name else {}
         if asked.get("by", saved.get("by")) != saved.get("by"):

@@ -163,6 +163,7 @@ def decide_command(
         scores = catalog.now()
         if not scores.clips:
             raise DatasetError(f"{dataset} holds no clips, so there is nothing to decide")
+        sampling = _sampling.with_saved_column(sampling, where, name)
         if has_rules or not saved_name(where, name):
             base = None if preset is None else preset_rules(preset, scores, click.echo, where, name)
             data = {} if path is None else _read_rules(path)

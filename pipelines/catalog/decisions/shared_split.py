@@ -3,7 +3,7 @@
 It is the split of the job's decision. A decision that was saved with another one keeps that.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -48,17 +48,35 @@ def save_decision(
         if name != job and shared:
             rules = with_saved_split(dataset, rules, name)
         rules = parse_rules(_with_same_videos(dataset, rules, job).as_data(), scores=scores.filterable)
-        bounds = resolve(scores, with_choices(dataset, rules, name, seen))
-        split = next((bound for bound in bounds if bound.rule.score == SPLIT), None)
+        asked, rules = rules.on(SPLIT), with_choices(dataset, rules, name, seen)
+        bounds = resolve(scores, rules)
+        if shared and _would_release_videos(asked, _split_among(bounds), shared, name == job):
+            say("the dataset's split stays, as that number would move held-out videos into training")
+            rules = replace(rules, rules=tuple(shared if rule.score == SPLIT else rule for rule in rules.rules))
+            bounds = resolve(scores, rules)
+        split = _split_among(bounds)
         rule = split.rule if split else None
         is_new = rule != splits.get(job) if name == job else rule not in (None, *splits.values())
         if is_new and job in splits:
+            if shared and rule and shared != rule:
+                say("this replaces the dataset's split, so videos can change sides")
             # The job's decision is the last, so that the same command finishes an interrupted change.
             others = sorted(splits.keys() - {name}, key=lambda other: (other == job, other))
             following = [other for other in others if splits[other] in (None, shared) and splits[other] != rule]
             for other in following:
                 _set_split(dataset, scores, other, split, say)
         return save(dataset, scores, bounds, name)
+
+
+def _split_among(bounds: Iterable[Bound]) -> Bound | None:
+    return next((bound for bound in bounds if bound.rule.score == SPLIT), None)
+
+
+def _would_release_videos(asked: Rule | None, found: Bound | None, shared: Rule, is_jobs: bool) -> bool:
+    """A number counts the videos that one decision keeps, so it says nothing of the others, nor where it is not met."""
+    if asked is None or asked.videos is None or found is None or asked.split_by != shared.split_by:
+        return False
+    return (found.rule.fraction or 0) < (shared.fraction or 0) and not (is_jobs and found.rule.fraction)
 
 
 def with_saved_split(dataset: Dataset, rules: Rules, name: str) -> Rules:

@@ -14,6 +14,7 @@ from curation.dataset.schema import BY_HAND
 from curation.rules import presets
 from curation.rules.columns import WITHOUT_COLUMN, filterable
 from curation.rules.rules import RulesError
+from curation.rules.sampling_rules import SPLIT
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import names, read_decision, write_decision
 from pipelines.catalog.decisions.given_rules import read_rules
@@ -179,11 +180,10 @@ class PartRules:
         self._theirs: dict[str, str] = {}
         self._taken: list[str] = []
         differing = set()
-        for member in _earliest_partitions_first(members):
-            with reading(member):
-                for name, rules in _rules_of_part(member).items():
-                    if self._theirs.setdefault(name, rules) != rules:
-                        differing.add(name)
+        for of_part in _with_one_split(_earliest_partitions_first(members)):
+            for name, rules in of_part.items():
+                if self._theirs.setdefault(name, rules) != rules:
+                    differing.add(name)
         if differing:
             warnings.append(f"the parts disagree, so the first part's version is used: {_named(sorted(differing))}")
 
@@ -241,6 +241,21 @@ class PartRules:
                 f"changed both in a part and in {self._merged}, whose version is kept: {_named(conflicts)}"
             )
         return taken
+
+
+def _with_one_split(members: Sequence[Member]) -> list[dict[str, str]]:
+    """Return each part's rules. A part without a split gets another's, or that one's held-out videos would train."""
+    parts, splits = [], []
+    for member in members:
+        with reading(member):
+            parts.append(_rules_of_part(member))
+        splits.append(json.loads(parts[-1].get(member.spec.decision.name, "{}")).get(SPLIT))
+    shared = next(filter(None, splits), None)
+    for rules, own in zip(parts, splits, strict=True):
+        for name in rules if shared and not own else ():
+            filters = json.loads(rules[name])
+            rules[name] = json.dumps(filters | {SPLIT: filters.get(SPLIT, shared)})
+    return parts
 
 
 def _earliest_partitions_first(members: Sequence[Member]) -> list[Member]:

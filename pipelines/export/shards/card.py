@@ -41,6 +41,7 @@ from pipelines.catalog.verdicts.split import SPLITS, TRAIN
 from pipelines.catalog.words import formatting
 from pipelines.export.shards._contents import Contents, by_license, by_model, by_source_type, totals
 from pipelines.export.shards._kept_files import connected, exported_schema, rows_of
+from pipelines.export.shards.buckets import recorded_buckets
 from pipelines.export.shards.keys import recorded_keys
 from pipelines.export.shards.layout import placed_among, shard_numbers
 from pipelines.export.shards.video_format import has_header_crops
@@ -58,6 +59,7 @@ _MOST_LICENSES = 50
 _MOST_VALUES = 10
 _LENGTHS_S = (2, 4, 8, 16, 32)
 _DISTRIBUTED = ["width", "height", "rate_fps", "duration_s"]
+_CUT_FOR_BUCKETS = "Durations in total are from before each clip was cut to the length of its bucket."
 _TIERS = "## Tier"
 _ADDED_KEYS = {
     "duration_s": "length of the clip",
@@ -159,6 +161,7 @@ def write_card_of(
         "`.json` file with its origin, scores and captions, and a `.txt` file with one caption, which can be empty.",
         f"Version: `{version}`",
         _table(("Split", *_TOTALS), map(_totals, splits)),
+        *([_CUT_FOR_BUCKETS] if recorded_buckets(storage, folder) else []),
         '```python\nfrom datasets import load_dataset\n\nclips = load_dataset("THIS_FOLDER", streaming=True)\n```',
         "Reading a row decodes its video, which needs `torchcodec`. With `.decode(False)`, a split gives bytes.",
         "## Sizes, lengths and rates",

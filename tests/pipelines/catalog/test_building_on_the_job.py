@@ -138,6 +138,41 @@ def test_a_split_reaches_every_decision_but_one_that_has_its_own(clips):
     assert sides(clips, "old") == old != sides(clips, "default") == sides(clips, "paper")
 
 
+@pytest.mark.parametrize("frames", ["{max: 3, min: 3}", "{min: 6}"])
+def test_a_number_for_a_stricter_decision_moves_no_video_into_training(clips, frames):
+    command(clips, "decide", "--validation", 4)
+    before = sides(clips, "default")
+    from_file(clips, f"start_frame: {frames}", "few")
+    assert "the dataset's split stays" in command(clips, "decide", "--name", "few", "--validation", 1)
+    assert sides(clips, "default") == sides(clips, "few") == before
+    assert "videos can change sides" in command(clips, "decide", "--validation", 1)
+    assert sides(clips, "default") == sides(clips, "few") != before
+
+
+def test_another_amount_keeps_the_column_of_the_split(clips):
+    table = clips.to_pandas(["clip_id", "source_id"])
+    clips.join(table.assign(supplier=table.source_id.rank(method="dense") % 3)[["clip_id", "supplier"]].astype(str))
+    command(clips, "decide", "--validation", 1, "--split-by", "supplier")
+    before = sides(clips, "default")
+    command(clips, "decide", "--validation", 1)
+    assert sides(clips, "default") == before
+    command(clips, "decide", "--validation", 1, "--split-by", "")
+    assert "split_by" not in clips.decision("default").record["rules"]["validation_split"]["rule"]
+
+
+@pytest.mark.parametrize(
+    ("separator", "encoding", "beside"),
+    [(",", "cp1252", ""), (";", "utf-8-sig", ""), ("\t", "utf-16", ""), (",", "utf-8", ",,"), (";", "cp1252", ";")],
+)
+def test_captions_arrive_as_spreadsheets_save_them(clips, tmp_path, separator, encoding, beside):
+    text, ids = "une fenêtre éclairée, à côté du café où dîne un garçon", [clip.clip_id for clip in clips]
+    rows = [("clip_id", "caption"), *((each, f'"{text}"') for each in ids), ("", ""), ("", "")]
+    path = tmp_path / "captions.csv"
+    path.write_bytes("".join(separator.join(row) + beside + "\r\n" for row in rows).encode(encoding))
+    command(clips, "join", path)
+    assert {clip.caption for clip in clipmill.open(clips.path)} == {text}
+
+
 def test_a_split_follows_a_column(clips):
     table = clips.to_pandas(["clip_id", "source_id"])
     suppliers = {source: "abc"[number % 3] for number, source in enumerate(table.source_id.unique())}

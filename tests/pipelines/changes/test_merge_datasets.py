@@ -362,3 +362,15 @@ def test_a_removal_from_a_copy_leaves_the_parts_of_its_original_alone(parts, tmp
         with pytest.warns(UserWarning, match="may still hold") if how == "copied" else nullcontext():
             clipmill.remove(other, video)
     assert (len(ids(a)), len(ids(Dataset(other)))) == (CLIPS if how == "copied" else 0, CLIPS)
+
+
+@pytest.mark.parametrize("first", [0, 1])
+def test_a_part_without_a_split_gets_that_of_the_other(parts, tmp_path: Path, first: int) -> None:
+    plain, split = (clipmill.open(str(part)) for part in parts)
+    plain.decide({})
+    plain.decide({"width": {"min": 1}}, "wide")
+    split.decide({"validation_split": {"videos": 1}})
+    held_out = {clip.clip_id for clip in split.split("validation")}
+    clipmill.merge([str(parts[first]), str(parts[1 - first])], tmp_path / "all")
+    for name in ("default", "wide"):
+        assert set() < held_out <= {clip.clip_id for clip in clipmill.open(tmp_path / "all", name).split("validation")}
