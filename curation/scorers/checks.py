@@ -17,6 +17,7 @@ from curation.weights.registry import with_hashes
 ROLE = "checks"
 HEADS = Path(__file__).with_name("checks.npz")
 """By column: a weight for each number of an embedding, and then the bias."""
+_SUSPECTED = 1.0  # log odds of `sideways`, above which two more frames are embedded; 8 % of upright tuning frames are
 
 
 class Checks(FrameModel):
@@ -64,7 +65,7 @@ class Checks(FrameModel):
         model: CheckModel = self._model
         odds = model.log_odds(vectors)
         sideways = odds["sideways"].mean()
-        if sideways > 0:  # so does a close view or a texture, but it looks no better if it is turned
+        if sideways > _SUSPECTED:  # so is a close view or a texture, but it looks no better if it is turned
             middle = len(clip.frames) // 2
             turned = model.tower.embed_images([np.rot90(clip.frames[middle], turns) for turns in (1, 3)])
             sideways = odds["sideways"][len(vectors) // 2] - model.log_odds(turned)["sideways"].min()

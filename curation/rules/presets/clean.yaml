@@ -18,7 +18,7 @@ rules:
   slideshow: {max: 0.6}
   lettering: {max: 0.8}
   composed: {max: 0.9}
-  sideways: {max: 0.9}
+  sideways: {max: 0.98}
   motion.coarse: {min: 0.01}
   sharpness: {min: 0.22}
   block_damage: {max: 0.85}

@@ -25,7 +25,6 @@ rules:
   # Where the dataset has them. The scales of the last two depend on the model, so they are percentages of what `clean` keeps.
   lettering: {max: 0.5}
   composed: {max: 0.75}
-  sideways: {max: 0.8}
   motion.flow: {min: 0.05}
   aesthetic: {drop_lowest: 25%, frames: mean}
   similarity: {drop_lowest: 25%, frames: mean}

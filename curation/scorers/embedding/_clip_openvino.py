@@ -37,11 +37,12 @@ class ImageTower:
         patches = op.parameter([self._grid**2, kernel[0].size], np.float32)
         tokens = op.matmul(patches, op.constant(kernel.reshape(len(kernel), -1)), False, True)  # too sensitive to round
         x = self._norm(op.concat([op.constant(read("class_embedding")[None]), tokens], 0) + places, "ln_pre")
-        for number in range(sum(name.endswith(".ln_1.bias") for name in names)):
-            x = self._block(x, f"{_BLOCKS}.{number}")
-        pooled = self._norm(op.gather(x, [0], 0), "ln_post")
+        blocks = sum(name.endswith(".ln_1.bias") for name in names)
+        for number in range(blocks):
+            x = self._block(x, f"{_BLOCKS}.{number}", is_last=number == blocks - 1)
+        pooled = self._norm(x, "ln_post")
         model = openvino().Model([op.matmul(pooled, op.constant(read("proj")), False, False)], [patches])
-        self._network = compiled(model, cv2.getNumThreads())  # which a worker has set to its CPUs
+        self._network = compiled(model, cv2.getNumThreads(), exact=False)  # a worker has set them to its CPUs
 
     def __call__(self, frame: NDArray[np.uint8]) -> NDArray[np.float32]:
         """Return the unit vector of an RGB frame's centre square."""
@@ -54,12 +55,14 @@ class ImageTower:
         vector = self._network([patches.reshape(self._grid**2, -1)])[0][0]
         return np.asarray(vector / np.linalg.norm(vector), np.float32)
 
-    def _block(self, x: Any, name: str) -> Any:
+    def _block(self, x: Any, name: str, *, is_last: bool) -> Any:
         op, (count, width) = self._op, x.shape
         mixed = self._linear(self._norm(x, f"{name}.ln_1"), f"{name}.attn.in_proj_")
         by_head = op.transpose(op.reshape(mixed, [count, 3, -1, _HEAD_WIDTH], False), [1, 2, 0, 3])
         attended = op.scaled_dot_product_attention(*op.split(by_head, 0, 3).outputs())
         joined = op.reshape(op.transpose(attended, [0, 2, 1, 3]), [count, width], False)
+        if is_last:  # only the class token is read
+            x, joined = op.gather(x, [0], 0), op.gather(joined, [0], 0)
         x = x + self._linear(joined, f"{name}.attn.out_proj.")
         inner = self._linear(self._norm(x, f"{name}.ln_2"), f"{name}.mlp.c_fc.")
         return x + self._linear(op.swish(inner, np.float32(_QUICK_GELU)), f"{name}.mlp.c_proj.")
@@ -69,7 +72,7 @@ class ImageTower:
         return centred * self._read(f"{name}.weight") + self._read(f"{name}.bias")
 
     def _linear(self, x: Any, prefix: str) -> Any:
-        """OpenVINO keeps weights of this form in 8 bits, and multiplies integers where the CPU has VNNI."""
+        """OpenVINO keeps weights of this form in 8 bits, and multiplies in bfloat16 or VNNI where the CPU has them."""
         op, weight = self._op, self._read(f"{prefix}weight")
         scales = np.maximum(weight.max(axis=1), -weight.min(axis=1))[:, None] / 127 + 1e-12
         levels = op.constant((weight / scales + 128.5).astype(np.uint8))

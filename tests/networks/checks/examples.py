@@ -41,6 +41,12 @@ def real_examples(path: str, video: Labels, moments: Sequence[float] = _MOMENTS)
                     yield _example(frame.to_image().rotate(frame.rotation, expand=True), time_s, label, video)
 
 
+def upright_examples(path: str, video: Labels) -> Iterator[Example]:
+    """Frames of a video whose only label is `upright_s`, the time in which it does not lie on its side."""
+    for each in real_examples(path, video | {"clips": [{"span_s": video["upright_s"]}]}):
+        yield replace(each, truth={"sideways": False})
+
+
 def _example(image: Image.Image, time_s: float, label: Labels, video: Labels) -> Example:
     scale = np.array(image.size * 2) / 100
     left, top, right, bottom = label.get("inside_bars", WHOLE) * scale
@@ -67,15 +73,14 @@ def constructed(real: Sequence[Example], rng: np.random.Generator) -> Iterator[E
     plain = [each for each in real if each.truth.get("lettering") is False]
     for each in real:
         if each.truth.get("sideways") is False:
-            turned = each.image.rotate(rng.choice([90, 270]))
-            yield replace(each, image=turned, truth=each.truth | {"sideways": True}, is_real=False)
+            for angle in (90, 270):
+                yield replace(each, image=each.image.rotate(angle), truth=each.truth | {"sideways": True}, is_real=False)
     for each in plain:
-        truth = {"lettering": True, "sideways": False}
-        yield replace(each, image=_lettered(each.image, rng), truth=truth, is_real=False)
+        yield replace(each, image=_lettered(each.image, rng), truth={"lettering": True}, is_real=False)
     for each in plain[::2]:
         others = [other for other in plain if repository(other.video) == repository(each.video)]
         image = _composed(each.image, others[rng.integers(len(others))].image, rng)
-        yield replace(each, image=image, truth={"composed": True, "sideways": False}, is_real=False)
+        yield replace(each, image=image, truth={"composed": True}, is_real=False)
 
 
 def repository(video: Labels) -> str:

@@ -2,9 +2,10 @@
 
     python -m tests.networks.checks.train FOLDER HEADS.npz
 
-FOLDER holds the videos of videos.json, whose labels are in the tuning part of the benchmark of clean clips. Each head
-is a logistic regression on CLIP's embeddings of their frames, and of copies with a constructed flaw. The figures that
-it prints are from cross-validation, in which whole repositories are held out.
+FOLDER holds the videos of videos.json. Those with `upright_s` show people who lie down, and close views. The labels of
+the others are in the tuning part of the benchmark of clean clips. Each head is a logistic regression on CLIP's
+embeddings of their frames, and of copies with a constructed flaw. The figures that it prints are from cross-validation,
+in which whole repositories are held out.
 """
 
 import argparse
@@ -22,8 +23,8 @@ from curation.weights.implementations import CHECK_MODEL
 from curation.weights.registry import Choice, load
 from tests.benchmarks.clean_clips import clean
 from tests.benchmarks.clean_clips.clean_labels import find_videos
-from tests.networks.checks.examples import Example, constructed, real_examples, repository
-from tests.networks.videos import LISTS
+from tests.networks.checks.examples import Example, constructed, real_examples, repository, upright_examples
+from tests.networks.videos import LISTS, find_files
 
 _DECAY = 2e-5
 _FOLDS = 5
@@ -71,9 +72,12 @@ def main() -> None:
     parser.add_argument("heads", type=Path)
     options = parser.parse_args()
     videos = find_videos(options.folder, "tuning", lists=clean.LISTS)
-    allowed = {video["sha256"] for video in json.loads(LISTS["checks"].read_text())}
+    listed = json.loads(LISTS["checks"].read_text())
+    allowed = {video["sha256"] for video in listed}
     videos = {path: video for path, video in videos.items() if video["sha256"] in allowed}
     real = [each for path, video in videos.items() for each in real_examples(path, video)]
+    upright = find_files((video for video in listed if "upright_s" in video), options.folder)
+    real += [each for path, video in upright.items() for each in upright_examples(str(path), video)]
     examples = [*real, *constructed(real, np.random.default_rng(0))]
     tower = load(Choice(CHECK_MODEL, CHECK_MODEL.weights)).tower
     vectors = tower.embed_images([np.asarray(each.image) for each in examples]).astype(np.float16).astype(float)
