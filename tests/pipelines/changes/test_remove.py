@@ -180,7 +180,7 @@ def test_a_re_encoded_copy_is_named_and_afterwards_is_no_duplicate(original, tmp
     videos, out = tmp_path / "videos", tmp_path / "out"
     videos.mkdir()
     shutil.copy(original / "videos/takedown.mp4", videos)
-    make_film(videos / "smaller.mp4", [Shot("bikes.2", 44)], size=(64, 36))
+    make_film(videos / "smaller.mp4", [Shot("bikes.2", 44)], size=(96, 54))
     dataset = curated(videos, out, cuts={"detector": "off"})  # at this size, the passing van is a possible cut
     assert dataset.clips()["duplicate_of"].null_count == 2
     needles = traces(out)
@@ -196,7 +196,7 @@ def with_a_copy(original):
     videos.mkdir()
     for name in ("takedown.mp4", "a.mp4"):
         shutil.copy(original / "videos" / name, videos)
-    make_film(videos / "smaller.mp4", [Shot("bikes.2", 44)], size=(64, 36))
+    make_film(videos / "smaller.mp4", [Shot("bikes.2", 44)], size=(96, 54))
     curated(videos, original / "copied", cuts={"detector": "off"})
     return original / "copied"
 
