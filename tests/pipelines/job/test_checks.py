@@ -56,7 +56,7 @@ def names(clips: clipmill.Clips) -> set[str]:
 def test_a_default_job_checks_its_clips_and_can_be_searched(videos: Path, tmp_path: Path) -> None:
     clips = clipmill.curate(videos, tmp_path / "out", progress=False)
     assert names(clips.decision()) == {"upright"}
-    assert names(clips.filter({"sideways": {"min": 0.9}})) == {"sideways"}
+    assert names(clips.filter({"sideways": {"min": 0.98}})) == {"sideways"}
     assert names(clips.filter({"lettering": {"min": 0.8}})) == {"lettered"}
     assert names(clips.search("a cartoon rabbit")[:1]) == {"upright"}
 
