@@ -73,8 +73,8 @@ def constructed(real: Sequence[Example], rng: np.random.Generator) -> Iterator[E
     plain = [each for each in real if each.truth.get("lettering") is False]
     for each in real:
         if each.truth.get("sideways") is False:
-            for angle in (90, 270):
-                yield replace(each, image=each.image.rotate(angle), truth=each.truth | {"sideways": True}, is_real=False)
+            for turned in map(each.image.rotate, (90, 270)):
+                yield replace(each, image=turned, truth=each.truth | {"sideways": True}, is_real=False)
     for each in plain:
         yield replace(each, image=_lettered(each.image, rng), truth={"lettering": True}, is_real=False)
     for each in plain[::2]:
