@@ -59,7 +59,8 @@ def clean(frames: np.ndarray, source: Edges | None = None) -> Rect:
 
 def is_kept(found: Findings) -> bool:
     scores = found.kinds | {"overlay_left": found.left}
-    return found.rectangle.area >= 0.6 * FRAME.area and all(passes(*each) for each in scores.items())
+    is_still = scores.pop("animated_still") > 0.9  # no rule of `clean` reads the network's opinion on that
+    return found.rectangle.area >= 0.6 * FRAME.area and not is_still and all(passes(*each) for each in scores.items())
 
 
 def write(frames: np.ndarray, text: str, x: int, y: int, size: float = 0.6) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import BrowserContext, expect
 
-from tests.pipelines.dashboard.pages import fetch, kept_by_duckdb
+from tests.pipelines.dashboard.pages import fetch, kept_by_duckdb, settled
 from tests.pipelines.service.service_rig import free_port
 
 SERVICE = """
@@ -64,6 +64,7 @@ def test_a_service_mounts_it_under_a_path_and_says_which_datasets_there_are(
     page.goto(f"{address}/board/")
     page.wait_for_url("**/board/d/job-1**")  # the only dataset
     expect(page.get_by_role("link", name="Jobs")).to_have_attribute("href", "/board/")
+    settled(page)
     page.get_by_label("motion.coarse at least").fill("0.3")
     page.wait_for_function("() => location.pathname === '/board/d/job-1' && location.search.includes('min')")
     expected = kept_by_duckdb(root, 0.3)
