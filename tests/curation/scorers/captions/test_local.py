@@ -208,7 +208,7 @@ def test_reasoning_that_the_chat_template_begins_is_turned_off_or_refused(can_be
 
 
 def test_a_model_that_overflows_in_float16_does_not_run_in_it_or_writes_no_caption(smolvlm, monkeypatch) -> None:
-    monkeypatch.setattr(torch.cuda, "is_bf16_supported", lambda **_: False)
+    monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _: (7, 5))
     assert [_vlm._dtype("cuda", kind) for kind in ("gemma3", "qwen3_vl")] == [torch.float32, torch.float16]
     monkeypatch.setattr(_vlm, "_dtype", lambda *_: torch.float16)
     model = _vlm.VisionLanguageModel(smolvlm, "cpu", int8=False)
