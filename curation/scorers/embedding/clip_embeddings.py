@@ -89,7 +89,7 @@ class ClipSimilarity:
         def run(batch: Sequence[str]) -> list[NDArray[np.float32]]:
             tokens = tokenizer(list(batch)).to(self._device)
             with torch.inference_mode(), fast_autocast(self._device):
-                if tokens.is_cpu:
+                if self._device == "cpu":
                     features = encode_texts(model, tokens)
                 else:
                     features = model.encode_text(tokens, normalize=False)
