@@ -185,6 +185,7 @@ def test_a_split_keeps_one_copy_whichever_is_better(tmp_path, videos, least_heig
         nearest_match=dict.fromkeys(nearest, "copy"),
         near_duplicate=dict.fromkeys(nearest, 1.0),
         height={small: 20, worst: 32, middling: 34},
+        duration_s=dict.fromkeys((small, large, best, worst, middling), 4.0),  # none is an excerpt
     )
     rules = {"copies": {"keep": "best"}, "height": {"min": least_height}}
     lost = ids(clips) - ids(clips.filter(rules | SPLIT))
