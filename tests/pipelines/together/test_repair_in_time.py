@@ -136,7 +136,7 @@ def test_decide_counts_the_delivered_time(curated):
 def test_browse_shows_the_delivered_time(out, is_trimmed):
     about = shard_sample(out)[1]
     start_s, duration_s = (about["start_s"], about["duration_s"]) if is_trimmed else (0, 5)
-    clips = clipmill.open(out).filter({"crop": "auto"} if is_trimmed else {"height": {"min": 1}}).save("shown")
+    clips = clipmill.open(out, "none").filter({"crop": "auto"} if is_trimmed else {"height": {"min": 1}}).save("shown")
     assert clock(duration_s) in repr(clips)
 
     data = OpenDataset("out", clips.dataset)
