@@ -25,9 +25,7 @@ from curation.scoring.column import all_fields
 from curation.scoring.plan import columns_of
 from curation.scoring.scorer import INSPECT
 from curation.weights.implementations import IMPLEMENTATIONS, PROFILES
-from curation.weights.retired import RETIRED
 from pipelines.spec import Spec
-from pipelines.spec.spec_template import sentences
 from tests import results_plot
 from tests.manual_site import SETTINGS
 from tests.reference_pages import commands, environment, python_api, run_file
@@ -123,13 +121,12 @@ def spec_keys() -> str:
         docs, defaults = attribute_docs(model), model.model_construct().model_dump(mode="json", warnings=False)
         for name, field in model.model_fields.items():
             key, inner = above + name, next(_models(field.annotation), None)
-            doc = docs.get(name) or sentences().get(key, "")
+            doc = docs.get(name, "")
             if inner is None:
                 default = "required" if field.is_required() else f"`{as_yaml(defaults[name])}`"
                 if field.is_required() and "By default" in doc:  # a validator of its section fills it in
                     default = ""
-                retired = {each.name for each in RETIRED if key.startswith(each.key)}
-                offered = [each for each in choices_of(field.annotation) if each not in retired]
+                offered = list(choices_of(field.annotation))
                 choices = [each for each in offered if f"{each}" not in doc]
                 listed = ", ".join(f"`{each}`" for each in offered)
                 yield [f"`{key}`", default, sentence(doc) + (f" One of {listed}." if choices and doc else "")]

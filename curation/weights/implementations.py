@@ -59,19 +59,16 @@ _RAFT_SMALL = UrlWeights(
 _LAION = "https://github.com/LAION-AI/aesthetic-predictor/raw/main/"
 
 
-_FAST_TEXT = Implementation(
-    "text",
-    "fast",
-    "curation.scorers.text.fast_text:FastTextArea",
-    (packaged.PP_OCR_DETECTOR, packaged.PP_OCR_RECOGNIZER),
-    "PP-OCRv6 small detector at 384x216, small print at 768x432; its recognizer confirms large boxes",
-    batched=False,
-    gpu=False,
-)
-
 _ALL = (
-    _FAST_TEXT,
-    replace(_FAST_TEXT, name="fast_v3", doc="`fast`; `clipmill score` also replaces the values of earlier versions"),
+    Implementation(
+        "text",
+        "fast",
+        "curation.scorers.text.fast_text:FastTextArea",
+        (packaged.PP_OCR_DETECTOR, packaged.PP_OCR_RECOGNIZER),
+        "PP-OCRv6 small detector at 384x216, small print at 768x432; its recognizer confirms large boxes",
+        batched=False,
+        gpu=False,
+    ),
     Implementation(
         "text",
         "craft",

@@ -40,7 +40,6 @@ class Replaced:
         return f"{self.name} is retired; use {self.replacement}"
 
 
-_FAST = "pp_ocr_v6_small_fast"
 RETIRED = (
     Replaced("models.roles.flow", "rife", "dis", "motion_flow", "rife"),
     Replaced("models.roles.similarity", "conse", "clip_vit_b32_openai", "embedding", "conse"),
@@ -53,15 +52,19 @@ RETIRED = (
         "SmolLM2-135M-Instruct.Q4_1_prompt_v2",
         "smollm2_135m_bf16@12fd25f77366_prompt_v2",
     ),
-    Replaced("scores.text", "fast_v1", "fast_v3", "text_area", _FAST, f"{_FAST}@3"),
-    Replaced("scores.text", "fast_v2", "fast_v3", "text_area", f"{_FAST}@2", f"{_FAST}@3"),
+)
+PAPER_MOTION = Replaced("scores.versions.motion_coarse", 1, 2, "motion_coarse", "farneback", "motion_coarse@2")
+"""It is not retired: the profile `paper` has it, and so do the new clips of a dataset that has it."""
+_FAST = "pp_ocr_v6_small_fast"
+EARLIER_VERSIONS = (
+    PAPER_MOTION,
+    *(each for each in RETIRED if each.successor),
+    Replaced("scores.versions.inspect", 1, 2, "text_area", _FAST, f"{_FAST}@3"),
+    Replaced("scores.versions.inspect", 1, 2, "text_area", f"{_FAST}@2", f"{_FAST}@3"),
     Replaced("scores.versions.sharpness", 1, 2, "sharpness", "image_quality", "sharpness@2"),
     Replaced("scores.versions.block_damage", 1, 2, "block_damage", "fine_detail@1", "block_damage@2"),
     Replaced("scores.versions.copy_signature", 1, 2, "copy_signature", "copy_signature@1", "copy_signature@2"),
 )
-PAPER_MOTION = Replaced("scores.versions.motion_coarse", 1, 2, "motion_coarse", "farneback", "motion_coarse@2")
-"""It is not retired: the profile `paper` has it, and so do the new clips of a dataset that has it."""
-EARLIER_VERSIONS = tuple(each for each in (PAPER_MOTION, *RETIRED) if each.successor)
 
 OF_CLIP = "+clip"
 """Follows the version of a score that is measured on the clip's own frames. Jobs up to 0.12 used those of the source,

@@ -8,7 +8,7 @@ from pipelines.commands.curate import refuse
 from pipelines.spec import Spec, SpecError, read_spec
 from pipelines.spec.former_models import newly_named_retired
 from pipelines.spec.presets import with_preset
-from pipelines.spec.spec_template import TEMPLATE
+from pipelines.spec.spec_template import spec_template
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
@@ -19,7 +19,7 @@ def command() -> None:
 @command.command()
 def template() -> None:
     """Print a spec with every key, its default and what it means."""
-    click.echo(TEMPLATE, nl=False)
+    click.echo(spec_template(), nl=False)
 
 
 @command.command()

@@ -36,7 +36,7 @@ from curation.scoring.plan import Task, columns_of, given_by, plan
 from curation.scoring.scorer import INSPECT, Scorer
 from curation.weights.implementations import CHECK_MODEL, IMPLEMENTATIONS, LOCAL_CAPTIONER, PROFILES, SEARCH_MODEL
 from curation.weights.registry import Choice, choose
-from curation.weights.retired import RETIRED, Replaced, retired_implementation
+from curation.weights.retired import RETIRED, Replaced
 from pipelines.spec._models import Models, Text, column_name
 from pipelines.spec.sections import Clips, Cuts, Decision, Input, Resources, Scores, Shards, _Section
 
@@ -289,7 +289,7 @@ class Spec(_Section):
 
     def _inspects_text(self, choices: Mapping[str, Choice]) -> bool:
         """Whether text detection needs no stage of its own: its model is the fast one, and it is given no actors."""
-        text, is_fast = self.scores.text, "text" in choices and choices["text"].implementation.name.startswith("fast")
+        text, is_fast = self.scores.text, "text" in choices and choices["text"].implementation.name == "fast"
         return is_fast and (text.cpus, text.actors) == (1, "auto") and text.gpus in ("auto", 0)
 
     def _has_paper_motion(self) -> bool:
@@ -300,7 +300,7 @@ class Spec(_Section):
         """The models and the versions of scores that the spec names, by their keys."""
         roles = {f"models.roles.{role}": name for role, name in self.models.named().items()}
         versions = {f"scores.versions.{column}": version for column, version in self.scores.versions}
-        return {**roles, **versions, "scores.text": self.scores.text.implementation}
+        return roles | versions
 
     def retired(self) -> list[Replaced]:
         """Those of them that are retired. Their replacements stand in for them, so that a stored job stays valid."""
@@ -323,8 +323,6 @@ class Spec(_Section):
         name: str = self.scores.text.implementation
         if name == "auto":
             name = PROFILES.get(self.models.profile, {}).get("text", "fast")
-        if retired := retired_implementation("text", name):
-            name = str(retired.replacement)
         return found if name == "off" else choose("off", {"text": {"implementation": name}}) | found
 
     def notes(self) -> list[str]:

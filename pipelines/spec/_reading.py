@@ -15,7 +15,7 @@ from curation.fetch.passwords import recalled_in_spec
 from curation.lists.as_written import fault, fitted, shown
 from curation.storage.storage import Storage
 from curation.url_secrets import PublicError
-from pipelines.catalog.migrations.run import read_migrated
+from pipelines.catalog.migrations.run import FORMAT_FILE, read_migrated
 from pipelines.spec._job import Spec
 
 
@@ -59,7 +59,7 @@ def read_yaml(path: str | Path) -> Any:
     """The data of a YAML file, at a path or a URL. Raises SpecError."""
     local, (folder, _, name) = local_path(str(path)), str(path).rpartition("/")
     try:
-        if name == "job.yaml" and all(map(Storage(folder or ".").exists, ("sources", "clips"))):  # a dataset's
+        if name == "job.yaml" and _is_dataset(Storage(folder or ".")):
             text = read_migrated(Storage(folder or "."), name)
         else:
             text = Storage(path).read("") if local is None else Path(local).read_bytes()
@@ -68,6 +68,10 @@ def read_yaml(path: str | Path) -> Any:
     except (OSError, ValueError, ImportError) as error:  # the last two: fsspec has no file system for the URL
         raise SpecError(f"{path}: {getattr(error, 'strerror', None) or error}") from None
     return read_yaml_text(text, str(path))
+
+
+def _is_dataset(folder: Storage) -> bool:
+    return folder.exists(FORMAT_FILE) or all(map(folder.exists, ("sources", "clips")))
 
 
 def read_yaml_text(text: bytes, where: str) -> Any:

@@ -13,6 +13,7 @@ from curation.scoring.plan import columns_of
 from curation.storage.storage import Storage
 from curation.weights.implementations import SUCCESSORS
 from curation.weights.retired import CHANGED_ROLES, PAPER_MOTION, RETIRED, formerly, plain_version
+from pipelines.catalog.migrations.run import read_migrated
 from pipelines.spec._job import Spec
 from pipelines.spec._models import Role
 from pipelines.spec._reading import SpecError, parse_spec
@@ -81,7 +82,7 @@ def retired_role_warnings(asked: Spec, running: Spec) -> list[str]:
 
 def _stored_spec(spec: Spec) -> Spec | None:
     with suppress(FileNotFoundError, NotADirectoryError, ValueError, SpecError):  # `open_output` names what is wrong
-        return parse_spec(read_yaml(Storage(earlier_dataset(spec)).read("job.yaml")), "job.yaml")
+        return parse_spec(read_yaml(read_migrated(Storage(earlier_dataset(spec)), "job.yaml")), "job.yaml")
     return None
 
 

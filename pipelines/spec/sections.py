@@ -19,7 +19,6 @@ from curation.lists.numbers import seconds, size_bytes, write_bytes, write_secon
 from curation.rules import presets
 from curation.rules.repairs import OVERLAYS
 from curation.rules.rules import DECISION_NAME, parse_rules
-from curation.weights.retired import RETIRED
 
 # ----------------------------------------------------------------------------------------------------------------------
 # The types of a spec's quantities, which carry their unit.
@@ -35,7 +34,9 @@ Bytes = Annotated[int, BeforeValidator(size_bytes, json_schema_input_type=str), 
 
 
 class _Section(BaseModel):
-    model_config = ConfigDict(extra="forbid", frozen=True, validate_default=False, allow_inf_nan=False)
+    model_config = ConfigDict(
+        extra="forbid", frozen=True, validate_default=False, allow_inf_nan=False, use_attribute_docstrings=True
+    )
 
 
 def _word_off(value: Any) -> Any:
@@ -196,23 +197,11 @@ Gpus = Annotated[float | Literal["auto"], BeforeValidator(_checked_gpus)]
 """GPUs of one actor: a share of one, or several whole ones. auto: by its memory, of those that are there."""
 
 
-def _without_retired(schema: dict[str, Any]) -> None:
-    retired = {each.name for each in RETIRED}
-    schema["enum"] = [value for value in schema["enum"] if value not in retired]
-
-
-_Offered = Field(json_schema_extra=_without_retired)
-"""For a key whose retired values a stored `job.yaml` may have, and forms do not offer."""
-
-
 class TextStage(_Section):
-    implementation: Annotated[
-        Literal["off", "auto", "fast", "fast_v1", "fast_v2", "fast_v3", "craft", "craft_all", "ppocr"], Off, _Offered
-    ] = "auto"
+    implementation: Annotated[Literal["off", "auto", "fast", "craft", "craft_all", "ppocr"], Off] = "auto"
     """OCR model. `auto`: the dataset's; for a new one `fast`, or `craft` with the profile paper. `fast`: PP-OCR at a
-    small size. `fast_v3`: the same, and `clipmill score` replaces the values of its earlier versions. `craft`: CRAFT
-    where PP-OCR sees text. `craft_all`: CRAFT always. `ppocr`: PP-OCR always. `off`: no OCR; clips are still
-    cropped and trimmed, but more subtitles and watermarks are missed."""
+    small size. `craft`: CRAFT where PP-OCR sees text. `craft_all`: CRAFT always. `ppocr`: PP-OCR always. `off`: no
+    OCR; clips are still cropped and trimmed, but more subtitles and watermarks are missed."""
     cpus: float = Field(default=1.0, gt=0)
     """CPUs per actor."""
     gpus: Gpus = "auto"
@@ -227,11 +216,11 @@ class ScoreVersions(_Section):
     motion_coarse: Literal["auto", 1, 2] = "auto"
     """1: the paper's flow at 2 fps. 2: it follows fast motion. `auto`: the dataset's; for a new one 2, or 1 with the
     profile paper."""
-    sharpness: Annotated[Literal["auto", 1, 2], _Offered] = "auto"
+    sharpness: Literal["auto", 2] = "auto"
     """2: `clipmill score` replaces stored values of version 1. `auto`: they stay, and new clips get version 2."""
-    block_damage: Annotated[Literal["auto", 1, 2], _Offered] = "auto"
+    block_damage: Literal["auto", 2] = "auto"
     """As `sharpness`."""
-    copy_signature: Annotated[Literal["auto", 1, 2], _Offered] = "auto"
+    copy_signature: Literal["auto", 2] = "auto"
     """As `sharpness`."""
     inspect: Literal["auto", 2] = "auto"
     """2: `clipmill score` measures all default scores of an earlier release's clips again, with their crops and trims.
@@ -375,5 +364,3 @@ class Resources(_Section):
     when so many segments in a row get no scores, or when most captions of so many segments are unusable. 0: never."""
     segment: Bytes = 64 * 10**6
     """Size of the batches in which a source's clips are passed on and stored. A batch also ends at 64 clips."""
-    round: int = Field(default=4096, ge=1)
-    """Has no effect: sources are streamed."""

@@ -79,7 +79,6 @@ def write_job(place: Path, name: str) -> Path:
         "clips": {"min": "1 s"},
         "scores": {"text": "off"},
         "decision": {"preset": "none"},
-        "resources": {"round": 1},
     }
     path = place / f"{name}.yaml"
     path.write_text(yaml.safe_dump(spec))

@@ -118,7 +118,7 @@ def stop_a_job(place: Path) -> None:
         "clips": CLIPS,
         "decision": {"preset": "none"},
     }
-    spec |= {"scores": {"text": "off"}, "resources": {"round": 1}}
+    spec |= {"scores": {"text": "off"}}
     try:
         curate(parse_spec(spec, "spec"), show=interrupt)
     except KeyboardInterrupt:

@@ -7,6 +7,7 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+import yaml
 from click.testing import CliRunner
 
 import clipmill
@@ -16,6 +17,7 @@ from pipelines.catalog.migrations.run import FORMAT_FILE, migrate, read_migrated
 from pipelines.catalog.migrations.steps import STEPS
 from pipelines.catalog.transaction import transaction
 from pipelines.commands.main import main
+from pipelines.spec import read_spec
 from pipelines.spec.changes import stored_job
 from pipelines.spec.presets import version_in
 from tests.stored.stored import HERE
@@ -75,6 +77,22 @@ def test_the_first_write_stores_what_readers_got_and_a_second_migration_changes_
             storage.write(FORMAT_FILE, before[FORMAT_FILE])
         migrate(storage)
         assert files_of(storage) == expected
+
+
+@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: str(path.relative_to(HERE)).removesuffix(".tar.xz"))
+def test_every_stored_job_is_a_valid_spec(archive, tmp_path):
+    for dataset in datasets_in(archive, tmp_path):
+        assert read_spec(dataset / "job.yaml").version == 2
+
+
+@pytest.mark.parametrize("name", ["fast_v1", "fast_v2", "fast_v3"])
+def test_a_stored_job_loses_the_keys_and_names_that_are_gone(old, name):
+    job = yaml.safe_load(old.read("job.yaml"))
+    assert "round" in job["resources"]
+    job["scores"] |= {"text": {"implementation": name}, "versions": {"sharpness": 1, "block_damage": 2}}
+    old.write("job.yaml", yaml.safe_dump(job).encode())
+    scores = read_spec(old.url("job.yaml")).scores
+    assert (scores.text.implementation, scores.versions.sharpness, scores.versions.block_damage) == ("fast", "auto", 2)
 
 
 @pytest.mark.parametrize("archive", sorted(HERE.glob("preset/*.tar.xz")), ids=lambda path: path.name[:7])

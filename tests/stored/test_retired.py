@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 import clipmill
 from curation.weights.registry import choose, name_of
-from curation.weights.retired import RETIRED, plain_version
+from curation.weights.retired import EARLIER_VERSIONS, RETIRED, plain_version
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.decisions.files import read_rows
 from pipelines.commands.main import main
@@ -113,11 +113,11 @@ def test_earlier_versions_stay_beside_new_ones_and_a_filter_on_both_says_so(plac
     assert all(len(models(out, column)) == 2 for column in columns)
     with pytest.warns(UserWarning, match=f"text_area has an earlier version in {len(before)} of {len(after)} clips"):
         clipmill.open(out).decide({"text_area": {"max": 0.07}}, "little_text")
-    assert "--set scores.text=fast_v3" in run("merge", out, "-o", place / "merged")
+    assert "--set scores.versions.inspect=2" in run("merge", out, "-o", place / "merged")
 
-    renewals = {each.renewal for each in RETIRED if each.column in columns}
+    renewals = {each.renewal for each in EARLIER_VERSIONS if each.column in columns}
     run("score", out, *(f"--set={renewal}" for renewal in renewals))
-    for each in (each for each in RETIRED if each.column in columns):
+    for each in (each for each in EARLIER_VERSIONS if each.column in columns):
         assert set(map(plain_version, models(out, each.column))) == {each.successor}
 
 

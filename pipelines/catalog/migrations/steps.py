@@ -1,6 +1,7 @@
 """The numbered migrations of a dataset. Add one at the end of `STEPS`, and never change one that was released."""
 
 import base64
+import copy
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
@@ -122,6 +123,20 @@ def _job_without_passwords(job: Record, _: Dataset) -> Record | None:
     return None if hidden == job else hidden
 
 
+def _job_without_second_names(job: Record, _: Dataset) -> Record | None:
+    """Up to 0.12, a job had `resources.round`, which did nothing, and could name retired versions of some scores."""
+    migrated = copy.deepcopy(job)
+    migrated.get("resources", {}).pop("round", None)
+    scores = migrated.get("scores", {})
+    text = scores.get("text")
+    if isinstance(text, dict) and text.get("implementation") in ("fast_v1", "fast_v2", "fast_v3"):
+        text["implementation"] = "fast"
+    for score in ("sharpness", "block_damage", "copy_signature"):
+        if scores.get("versions", {}).get(score) == 1:
+            scores["versions"][score] = "auto"
+    return None if migrated == job else migrated
+
+
 STEPS = {
     2: Step(".job-filters.json", _filters_of_finished_job, creates=True),
     3: Step("partition.json", _partition_by_whole_urls),
@@ -133,6 +148,7 @@ STEPS = {
     9: Step("job.yaml", _refused_by_older_versions),
     10: Step("job.yaml", _job_without_passwords),
     11: Step("job.yaml", _job_without_passwords),  # 0.12 left their tokens and signatures
+    12: Step("job.yaml", _job_without_second_names),
 }
 """By the format that each leads to."""
 

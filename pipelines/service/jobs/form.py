@@ -11,11 +11,9 @@ from curation.fetch.input_policy import Forbidden, InputPolicy
 from curation.lists.as_written import resolved
 from curation.rules import presets
 from pipelines.spec import json_schema, parse_spec
-from pipelines.spec.spec_template import sentences
 
 Kind = Literal["text", "number", "switch", "choice", "lines", "data"]
-# A new job has nothing to retry or replace, and round has no effect.
-_LEFT_OUT = ("version", "input.retry_failed", "input.replace", "resources.round")
+_LEFT_OUT = ("version", "input.retry_failed", "input.replace")  # a new job has nothing to retry or replace
 _FIRST = {
     "input.uris": "Videos",
     "output": "Name",
@@ -96,6 +94,7 @@ _HERE = {
     "input.partition": "With 3/100, the job curates only the third of a hundred parts of the videos.",
     "cuts.detector": "cascade is the most accurate. paper is that of Stable Video Diffusion, and transnetv2 is slow. "
     "adaptive and content are PySceneDetect's. Choose off for videos that are cut already.",
+    "models.roles": 'Replaces the models of the profile, as in {"flow": "raft_small", "nsfw": "off"}.',
     "on_error": "Whether such a clip is dropped or kept.",
     "resources.source_cpus": "A video worker finds the cuts of one video, and makes and scores its clips.",
     "resources.cpus": "The most CPUs for this job; empty: its fair share of the cluster",
@@ -206,6 +205,7 @@ def _of(schema: Mapping[str, Any], root: Mapping[str, Any], defaults: Any, path:
         if here in _LEFT_OUT:
             continue
         optional = {"type": "null"} in part.get("anyOf", ())  # with keys that count only where there is one of them
+        description = " ".join(part.get("description", "").replace("`", "").split())
         part = resolved(part, root)
         default = defaults.get(name) if isinstance(defaults, dict) else None
         must = here == "output" or (required and name in schema.get("required", []))
@@ -213,7 +213,7 @@ def _of(schema: Mapping[str, Any], root: Mapping[str, Any], defaults: Any, path:
             found += _of(part, root, default, here, must)
         else:
             field = _field(here, part, None if must else default, must)
-            found.append(replace(field, about=_HERE.get(here) or _ABOUT_A_POOL.get(name) or sentences().get(here, "")))
+            found.append(replace(field, about=_HERE.get(here) or _ABOUT_A_POOL.get(name) or description))
     return found
 
 

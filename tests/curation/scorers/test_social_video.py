@@ -181,4 +181,5 @@ def test_the_crops_that_releases_stored_are_not_outdated(scorer, stored):
 
 @pytest.mark.parametrize("former", ["@2", ""])
 def test_the_text_area_of_an_earlier_version_can_stand_beside_a_new_one(former):
-    assert mixed_version([f"pp_ocr_v6_small_fast{former}", FastTextArea().name]).renewal == "scores.text=fast_v3"
+    mixed = mixed_version([f"pp_ocr_v6_small_fast{former}", FastTextArea().name])
+    assert mixed.renewal == "scores.versions.inspect=2"

@@ -16,7 +16,7 @@ from tests.pipelines.service.service_films import write_films
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]  # wall seconds on a busy machine
 
-_SETTINGS = ("clips.min=1 s", "clips.max=4 s", "scores.text=off", "resources.attempts=9", "resources.round=12")
+_SETTINGS = ("clips.min=1 s", "clips.max=4 s", "scores.text=off", "resources.attempts=9")
 
 
 class TwoNodes:

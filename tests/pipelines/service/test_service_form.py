@@ -14,7 +14,7 @@ def test_every_field_says_what_it_does() -> None:
     assert not [field.path for field in fields() if not field.about]
     about = {field.path: field.about for field in fields()}
     assert about["clips.max"] == "Longer shots are split into several clips."
-    assert about["models.roles"].endswith('"weights": "/models/coca"}}'), "a comment may go on for some lines"
+    assert about["input.column"].endswith("are tried too: url, video and so on."), "a description has several lines"
     assert about["resources.images.gpus"] == about["resources.flow.gpus"]
 
 

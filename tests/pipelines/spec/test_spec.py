@@ -17,7 +17,7 @@ from pipelines.commands.main import main
 from pipelines.commands.spec import command
 from pipelines.spec import Spec, SpecError, parse_spec
 from pipelines.spec.presets import with_preset
-from pipelines.spec.spec_template import TEMPLATE
+from pipelines.spec.spec_template import spec_template
 
 pytestmark = pytest.mark.quick
 
@@ -143,7 +143,7 @@ def test_what_is_no_mapping_is_refused() -> None:
 
 
 def test_the_template_holds_every_key_with_its_default() -> None:
-    template = yaml.safe_load(TEMPLATE)
+    template = yaml.safe_load(spec_template())
     resolved = yaml.safe_load(parse_spec(template, "template").as_yaml())
     defaults = yaml.safe_load(parse_spec({"input": {"uris": ["videos/"]}}, "defaults").as_yaml())
     assert resolved == defaults
@@ -154,7 +154,7 @@ def test_the_spec_has_few_keys() -> None:
     def count(data: Any) -> int:
         return sum(1 + count(value) for value in data.values()) if isinstance(data, dict) else 0
 
-    assert count(yaml.safe_load(TEMPLATE)) <= 95
+    assert count(yaml.safe_load(spec_template())) <= 95
 
 
 def test_roles_have_short_forms(tmp_path: Path) -> None:

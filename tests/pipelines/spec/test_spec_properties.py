@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from pipelines.spec import SpecError, parse_spec
-from pipelines.spec.spec_template import TEMPLATE
+from pipelines.spec.spec_template import spec_template
 from tests.any_data import ANY, paths, put
 
 pytestmark = pytest.mark.quick
@@ -29,7 +29,7 @@ _SPECS = st.fixed_dictionaries(
 )
 
 
-PATHS = sorted(paths(yaml.safe_load(TEMPLATE)))
+PATHS = sorted(paths(yaml.safe_load(spec_template())))
 # Such a rule is reported for the section, in a sentence that names the keys.
 _IN_RULES_OF_TWO_KEYS = {("cuts", "thresholds"), ("clips", "min"), ("clips", "max")}
 
