@@ -15,7 +15,7 @@ folder in the layout of the hub: `open_clip_config.json` beside `open_clip_model
 
 import json
 import pickle
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from pathlib import Path
@@ -30,7 +30,8 @@ from curation.scoring.batching import Batches
 from curation.weights.packaged import WeightsUnavailable
 from curation.weights.torch_file import read_torchscript
 
-_TENSORS = "open_clip_model.safetensors"
+_TENSORS, _TOKENIZER = "open_clip_model.safetensors", "tokenizer.json"
+_PLAIN_TEXT_TOWER = {"context_length", "vocab_size", "width", "heads", "layers"}
 
 
 class ClipSimilarity:
@@ -58,11 +59,11 @@ class ClipSimilarity:
         self.name = name or f"clip_{architecture}"
         self._images = Batches(batch, self.name)
         self._texts = Batches(batch, self.name)
-        config = _openai_config(self._path) if int8 and device == "cpu" else None
-        self._is_int8 = config is not None
-        if config is None:
+        config = self._cpu_config = _openai_config(self._path) if device == "cpu" else None
+        self._is_int8 = int8 and config is not None
+        if config is None or not int8:
             size, self.dimension = self._model.visual.image_size, _text_width(self._model)
-        else:  # open_clip is loaded once there is a text
+        else:
             size, self.dimension = config["vision_cfg"]["image_size"], config["embed_dim"]
         self.frame_short_side_px = int(size[0] if isinstance(size, tuple | list) else size)
 
@@ -80,22 +81,28 @@ class ClipSimilarity:
         """(N, dimension) unit vectors of N texts; what is longer than the text tower's context is cut off."""
         if not texts:
             return np.zeros((0, self.dimension), np.float32)
+        if self._cpu_text_tower is not None:
+            return self._cpu_text_tower(texts)
         import torch
-
-        from curation.scorers.embedding._clip_cpu import encode_texts
 
         model, tokenizer = self._loaded
 
         def run(batch: Sequence[str]) -> list[NDArray[np.float32]]:
             tokens = tokenizer(list(batch)).to(self._device)
             with torch.inference_mode(), fast_autocast(self._device):
-                if self._device == "cpu":
-                    features = encode_texts(model, tokens)
-                else:
-                    features = model.encode_text(tokens, normalize=False)
+                features = model.encode_text(tokens, normalize=False)
             return list(torch.nn.functional.normalize(features.float(), dim=-1).cpu().numpy())
 
         return np.stack(self._texts.map(run, texts))
+
+    @cached_property
+    def _cpu_text_tower(self) -> Callable[[Sequence[str]], NDArray[np.float32]] | None:
+        config = (self._cpu_config or {}).get("text_cfg", {})
+        if config.keys() != _PLAIN_TEXT_TOWER or not (self._path / _TOKENIZER).is_file():
+            return None
+        from curation.scorers.embedding._clip_numpy import TextTower
+
+        return TextTower(self._path / _TENSORS, self._path / _TOKENIZER, config)
 
     @cached_property
     def _loaded(self) -> tuple[Any, Any]:

@@ -5,7 +5,7 @@ import numpy as np
 import pytest
 
 from curation.scorers.duplicates.groups import clip_vectors, threshold_of
-from curation.scorers.embedding.clip_embeddings import ClipSimilarity, caption_similarity
+from curation.scorers.embedding.clip_embeddings import ClipSimilarity, caption_similarity, load_open_clip
 from curation.weights.registry import choose, load, name_of
 from tests.media import film_frames
 
@@ -57,3 +57,11 @@ def test_int8_embeddings_can_be_mixed_with_float32_ones_and_do_not_depend_on_the
     found = clip.embed_images(frames)
     assert (found * load(CHOICE, int8=False).embed_images(frames)).sum(1).min() > 0.996
     assert np.abs(clip.embed_images(frames[3:4]) - found[3]).max() < 1e-5
+
+
+@pytest.mark.long
+def test_texts_get_the_embeddings_of_open_clip(clip: ClipSimilarity) -> None:
+    odd = ["", "It's  3:15\tA.M.!!'s", "cafÃ© &amp;amp; “ΛΟΓΟΣ” İ", "猫 🐈", "a <|endoftext|> b", "many words " * 60]
+    model, tokenizer = load_open_clip(CHOICE.weights[0].path(), "")
+    expected = model.encode_text(tokenizer(SHOWN + odd), normalize=True).detach().numpy()
+    assert np.abs(clip.embed_texts(SHOWN + odd) - expected).max() < 1e-5
