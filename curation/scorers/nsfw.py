@@ -9,10 +9,8 @@ preprocessing goes through JPEG; left out, scores move by a few hundredths. Stag
 """
 
 import io
-import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,6 +20,7 @@ from curation.errors import CannotScore
 from curation.scorers.base import FrameModel
 from curation.scoring.batching import Batches
 from curation.scoring.column import Column, Words
+from curation.scoring.openvino_cpu import compiled
 from curation.weights.packaged import OPEN_NSFW, WeightsUnavailable
 
 _RESIZE_PX, _CROP_PX = 256, 224
@@ -46,12 +45,12 @@ class Nsfw(FrameModel):
 
 
 class OpenNsfw:
-    """Open-NSFW through onnxruntime.
+    """Open-NSFW through OpenVINO.
 
     Args:
         weights: the package's file; looked for if left out.
         device: ignored, this runs on the CPU.
-        threads: threads of this model's session; 1 by default, because workers are processes.
+        threads: threads of this model; 1 by default, because workers are processes.
         batch: frames per call.
     """
 
@@ -61,16 +60,8 @@ class OpenNsfw:
     def __init__(
         self, *, weights: Sequence[Path] | None = None, device: str = "cpu", threads: int = 1, batch: int = 8
     ) -> None:
-        os.environ.setdefault("ORT_DISABLE_TELEMETRY", "1")
-        import onnxruntime
-
-        options = onnxruntime.SessionOptions()
-        options.intra_op_num_threads = threads
-        options.inter_op_num_threads = 1
-        options.log_severity_level = 3
         path = weights[0] if weights else OPEN_NSFW.path()
-        self._session: Any = onnxruntime.InferenceSession(str(path), options, providers=["CPUExecutionProvider"])
-        self._input = self._session.get_inputs()[0].name
+        self._network = compiled(str(path), threads)
         self._batch = batch
 
     def score(self, frames: Sequence[NDArray[np.uint8]]) -> NDArray[np.float32]:
@@ -79,7 +70,7 @@ class OpenNsfw:
         scores = np.zeros(len(pictures), np.float32)
         for at in range(0, len(pictures), self._batch):
             batch = np.stack(pictures[at : at + self._batch])
-            scores[at : at + len(batch)] = self._session.run(None, {self._input: batch})[0][:, 1]
+            scores[at : at + len(batch)] = self._network([batch])[0][:, 1]
         return scores
 
 

@@ -1,4 +1,4 @@
-"""OpenVINO, which runs the text detectors' networks on the CPU."""
+"""OpenVINO, which runs pretrained networks on the CPU."""
 
 import os
 import sys

@@ -180,7 +180,7 @@ def template_command(presets: tuple[str, ...], tiny: bool) -> None:
 @click.option("--from", "start", metavar="MODEL", help="Fine-tune this model: a folder, a name on the hub, or a run.")
 @click.option("--all-weights", is_flag=True, help="With --from: train all weights, not a LoRA.")
 @click.option("--photos", metavar="FOLDER", multiple=True, help="With --from: also train on these captioned photos.")
-@click.option("--trigger-word", "--trigger", metavar="WORD", help="With --from: goes before every caption and prompt.")
+@click.option("--trigger-word", metavar="WORD", help="With --from: goes before every caption and prompt.")
 @click.option("--trigger-alone", is_flag=True, help="With --trigger-word: it is the only caption.")
 @click.option(
     "--task", type=click.Choice(["text-to-video", "image-to-video"]), help="With --from: for a model that does both."

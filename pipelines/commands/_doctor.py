@@ -31,7 +31,7 @@ from curation.weights.implementations import PROFILES
 
 _PACKAGES = (
     "torch torchvision av opencv-python-headless numpy ray pyarrow duckdb fsspec s3fs transformers diffusers peft "
-    "open_clip_torch openvino onnxruntime"
+    "open_clip_torch openvino"
 )
 _CURATION, _MODEL = "pipelines.commands._doctor_checks", "model.commands.doctor"
 _PARTS = ("job", "models", "sampling", "training")

@@ -28,7 +28,7 @@ FULL = (
     "curation/cuts/test_pyscenedetect.py",
     "curation/footage/test_footage_tracks.py",
     "model/test_video_io.py",
-    # open_clip, transformers, onnxruntime
+    # open_clip, transformers, openvino
     "curation/scorers/captions/test_captions.py",
     "curation/scorers/test_similarity.py",
     "curation/scorers/test_nsfw.py",

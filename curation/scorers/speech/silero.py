@@ -9,6 +9,7 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
+from curation.scoring.openvino_cpu import compiled
 from curation.weights.packaged import WeightsUnavailable
 
 RATE = 16000
@@ -26,16 +27,12 @@ class SileroVad:
     name = "silero_vad_6.2"
 
     def __init__(self, *, weights: Sequence[Path], device: str = "cpu") -> None:
-        import onnxruntime
-
-        options = onnxruntime.SessionOptions()
-        options.intra_op_num_threads = options.inter_op_num_threads = 1
         problem = f"{weights[0]} is not Silero's silero_vad_16k_sequence.onnx"
         try:
-            self._session = onnxruntime.InferenceSession(str(weights[0]), options, providers=["CPUExecutionProvider"])
-        except Exception as error:  # ONNX Runtime's errors have no common base
+            self._network = compiled(str(weights[0]), threads=1)
+        except RuntimeError as error:
             raise WeightsUnavailable(problem) from error
-        if {each.name for each in self._session.get_inputs()} != {"input", "h", "c"}:
+        if {each.any_name for each in self._network.inputs} != {"input", "h", "c"}:
             raise WeightsUnavailable(problem)
 
     def probabilities(self, samples: NDArray[np.float32]) -> NDArray[np.float32]:
@@ -46,8 +43,9 @@ class SileroVad:
         found = []
         for first in range(0, len(steps), _STEPS_AT_ONCE):
             given = {"input": steps[first : first + _STEPS_AT_ONCE].copy(), "h": hidden, "c": cell}
-            values, hidden, cell = self._session.run(["speech_probs", "hn", "cn"], given)
-            found.append(values.ravel())
+            outputs = self._network(given)
+            hidden, cell = outputs["hn"], outputs["cn"]
+            found.append(outputs["speech_probs"].ravel())
         return np.concatenate(found)
 
     def speech_times(self, samples: NDArray[np.float32]) -> list[tuple[float, float]]:

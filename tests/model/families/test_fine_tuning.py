@@ -208,7 +208,7 @@ def test_what_is_missing_is_named_with_its_commands():
         ("--trigger-word mine", "goes with --from"),
         ("--from dataset --trigger-alone", "goes with --trigger-word"),
         ("--from dataset --photos dataset", "no folder with photos"),
-        ("--from stabilityai/stable-video-diffusion-img2vid --trigger mine", "SVD reads no text"),
+        ("--from stabilityai/stable-video-diffusion-img2vid --trigger-word mine", "SVD reads no text"),
     ],
 )
 def test_what_cannot_be_fine_tuned_is_refused(arguments, message):
