@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
+import pyarrow as pa
 import pyarrow.parquet as pq
 
 from curation.dataset.versions import Versions
@@ -91,12 +92,19 @@ def _edits(dataset: Storage) -> str:
 
 
 def _has_only_notes(dataset: Storage, change: str) -> bool:
-    data = arrow_file(dataset.read(f"edits/{change}"))
     try:
-        fields = pq.ParquetFile(data).read(["field"], use_threads=False)["field"].unique().to_pylist()
+        data = arrow_file(dataset.read(f"edits/{change}"))
+    except FileNotFoundError:  # a later change has taken it in just now
+        return False
+    try:
+        return are_notes(pq.ParquetFile(data).read(["field"], use_threads=False))
     except ValueError, OSError, KeyError:  # whoever opens the dataset names the damage
         return False
-    return all(field.startswith(_NOTES) for field in fields)
+
+
+def are_notes(edits: pa.Table) -> bool:
+    """Return whether these rows of the journal leave all results current."""
+    return all(field.startswith(_NOTES) for field in edits["field"].unique().to_pylist())
 
 
 def _clips(dataset: Storage) -> str:

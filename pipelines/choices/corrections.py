@@ -174,7 +174,7 @@ def undo(catalog: Catalog, number: int) -> Change | None:
     """Take back a change that is a correction. Its footage goes back as a whole or not at all."""
     with catalog.lock, transaction(catalog.dataset):
         edits = catalog.edits.refresh()
-        written = edits.read_change(f"{number:08d}.parquet").to_pylist()
+        written = edits.history("change", number)
         rows = [row for row in written if row["field"] == FOOTAGE]
         is_undone = all(edits.value(FOOTAGE, row["clip_id"]) == row["before"] for row in rows)
         changed = [row["clip_id"] for row in rows if edits.value(FOOTAGE, row["clip_id"]) != row["value"]]

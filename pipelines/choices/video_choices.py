@@ -89,7 +89,7 @@ def repairs_words(edits: Edits, change: Change, decision: str) -> str:
     if warning := no_repair_warning(edits.dataset, decision):
         return warning
     record = read_decision(edits.dataset, decision)
-    ids = edits.read_change(f"{change.number:08d}.parquet")["clip_id"].unique().to_pylist()
+    ids = list({row["clip_id"] for row in edits.refresh().history("change", change.number)})
     rows = {row["clip_id"]: row for row in corrected_rows_of(edits, ids, COLUMNS)}
     counts = Counter[str]()
     for verdict in saved_rows(edits.dataset, decision, pa.array(rows, pa.string())).to_pylist():

@@ -61,10 +61,9 @@ def read_footage(value: str | None) -> Footage | None:
 def split_origins(edits: Edits) -> dict[str, str]:
     """For each clip that ever had a footage, a stored clip of the same video."""
     found = {}
-    for change in edits.changes:
-        for row in edits.read_change(f"{change.number:08d}.parquet").to_pylist() if change.is_correction else ():
-            if row["field"] == FOOTAGE and (footage := read_footage(row["value"])):
-                found[row["clip_id"]] = next(iter(footage.clips))
+    for row in edits.history("field", FOOTAGE):
+        if footage := read_footage(row["value"]):
+            found[row["clip_id"]] = next(iter(footage.clips))
     return found
 
 

@@ -4,16 +4,20 @@ import json
 import subprocess
 import sys
 import tarfile
+from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
+import pyarrow.parquet as pq
 import pytest
 
 import clipmill
 from curation.dataset.column_reader import SchemaError
+from curation.dataset.made_from import made_from
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
-from pipelines.catalog.rows.journal import CAPTION, Edits, forget
+from pipelines.catalog.rows.journal import CAPTION, TAG, Edits, forget
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.choices import manual_edits
 from pipelines.export.shards.write import export
@@ -182,6 +186,42 @@ def test_forget_erases_a_clip_from_the_history_and_damage_is_named(dataset: Data
     dataset.storage.write("edits/00000002.parquet", b"torn")
     with pytest.raises(SchemaError, match=r"edits/00000002\.parquet is damaged"):
         export(dataset, "default")
+
+
+def test_many_edits_take_few_files_and_each_stays_a_change(dataset: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pipelines.catalog.rows.journal._SMALL_FILES", 3)
+    edits, reader, folder = Edits(dataset), Edits(dataset), dataset.storage.local("edits")
+    gone, other = list(originals(dataset))[:2]
+    written: dict[Path, bytes] = {}
+    for number in range(1, 11):
+        text = f"Secret {number}" if number % 2 else f"Text {number}"
+        edits.commit(text, partial(dict, {(CAPTION, gone if number % 2 else other): text}))
+        assert reader.refresh().changes == edits.changes
+        written |= {file: file.read_bytes() for file in folder.iterdir()}
+    assert [file.name for file in folder.iterdir()] == ["00000010.parquet"]
+    state = made_from(dataset.storage, "default")
+    for number in range(4):
+        edits.commit("tag", partial(dict, {(f"{TAG}{number}", other): "yes"}))
+    assert (len(list(folder.iterdir())), made_from(dataset.storage, "default")) == (2, state)
+    for file in sorted(written)[2::2]:  # as if their deletion had been interrupted
+        file.write_bytes(written[file])
+    opened = Edits(dataset).refresh()
+    assert (opened.changes, opened.current()) == (edits.changes, edits.current())
+    assert opened.inverse(10) == {(CAPTION, other): "Text 8"}
+    forget(dataset, [gone])
+    assert [change.number for change in reader.refresh().changes] == list(range(1, 15))
+    assert reader.values(CAPTION) == [{other: "Text 10"}]
+    for table in map(pq.read_table, folder.iterdir()):
+        assert "Secret" not in str([table.to_pylist(), table.schema.metadata])
+
+
+@pytest.mark.parametrize("stale", [{}, {"00000001.parquet": ()}])
+def test_a_reader_sees_every_edit_while_files_are_joined(dataset: Dataset, stale: dict[str, Any]) -> None:
+    for text in ("One.", "Two."):
+        Edits(dataset).commit("caption", partial(dict, {(CAPTION, "clip"): text}))
+    listing = dataset.storage.stamps("edits")
+    with patch.object(dataset.storage, "stamps", side_effect=[stale, listing | {"00000000.parquet": ()}, listing]):
+        assert Edits(dataset).refresh().value(CAPTION, "clip") == "Two."
 
 
 @pytest.mark.parametrize("whole_videos", [False, True])
