@@ -72,7 +72,9 @@ _KNOWN = """
         own.copy_signature, (hash(own.source_id, own.shot) >> 1)::BIGINT AS shot, own.nearest_match AS kind,
         nearest.rank AS other, own.near_duplicate AS cosine,
         own.nearest_clip IS NOT NULL AND coalesce(nearest.is_changed OR nearest.rank >= own.rank, true) AS is_lost,
-        own.is_changed OR is_lost OR {is_small} AS is_new
+        own.is_changed OR is_lost OR {is_small} AS is_new,
+        own.is_changed OR {is_small} OR (is_lost AND (nearest.rank IS NOT NULL OR own.near_duplicate >= {copy}))
+            AS may_be_copy
     FROM ranked own LEFT JOIN ranks nearest ON own.nearest_clip = nearest.clip_id
     ORDER BY own.batch, own.place;
     CREATE TABLE found AS SELECT rank, other, cosine, cosine AS rounded, kind, 0 AS step FROM known
@@ -111,6 +113,8 @@ _NEW_VALUES = """
 _APART = {"embedding": "-1", "copy_signature": "shot", "fingerprint": "if(copy_signature IS NULL, source, 0)"}
 """Clips with the same such number, unless it is -1, are not compared. The parts of a shot are different footage, and
 fingerprints only stand in where a clip has no signature."""
+_SEARCHED = {"embedding": "is_new", "copy_signature": "may_be_copy", "fingerprint": "is_new"}
+"""A clip that was no copy of any does not become one when its nearest clip is removed."""
 _WITHOUT_SIGNATURE = "SELECT count(fingerprint) FROM known WHERE copy_signature IS NULL"
 
 
@@ -137,10 +141,11 @@ class _Batches(Sequence[Batch]):
     def __getitem__(self, batch: int) -> Batch:  # type: ignore[override]
         files, rows = self.files[batch], self.rows[batch]
         column = self.space.column
-        sql = f"SELECT place, rank, {_APART[column]} AS apart, is_new FROM known WHERE batch = ? AND {column} = ?"
+        selected = f"place, rank, {_APART[column]} AS apart, {_SEARCHED[column]} AS is_home"
+        sql = f"SELECT {selected} FROM known WHERE batch = ? AND {column} = ?"
         known = self.con.execute(sql, [batch, self.model]).fetchnumpy()
         rank, source, home = np.full(rows, -1), np.full(rows, -1), np.zeros(rows, bool)
-        rank[known["place"]], home[known["place"]] = known["rank"], known["is_new"]
+        rank[known["place"]], home[known["place"]] = known["rank"], known["is_home"]
         source[known["place"]] = known["apart"]
         return Batch(files, rank, source, home)
 
@@ -162,12 +167,13 @@ def _find(dataset: Dataset, embeds: bool, show: Show) -> Complete:
         return unchanged
     is_small = number(con, "SELECT count_if(is_compared) FROM clips") <= neighbours.EXACT_UP_TO
     con.execute(_RANKED.format(is_small=is_small, addition=number(con, "SELECT max(addition) + 1 FROM clips")))
-    con.execute(_KNOWN.format(is_small=is_small))
+    con.execute(_KNOWN.format(is_small=is_small, copy=COPY - 10**-_DIGITS))
     step = 0
     for space in SPACES:  # only vectors of one model are comparable
         if space.column == "fingerprint" and not number(con, _WITHOUT_SIGNATURE):
             continue
-        sql = f"SELECT {space.column} AS model, count(*), count_if(is_new) FROM known GROUP BY model ORDER BY model"
+        counts = f"count(*), count_if({_SEARCHED[space.column]})"
+        sql = f"SELECT {space.column} AS model, {counts} FROM known GROUP BY model ORDER BY model"
         for model, clips, homes in (row for row in con.execute(sql).fetchall() if row[0] is not None):
             for found in matches(dataset.storage, space, _Batches(con, files, rows, space, model), clips, homes, show):
                 insert(con, "found", _as_table(found, space), step=(step := step + 1))

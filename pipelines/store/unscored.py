@@ -1,6 +1,6 @@
 """Which clips of a dataset lack which scores, and these clips as messages for the graph.
 
-Both are read from the dataset a file at a time: once for what there is to do, and again to do it.
+Both are read from the dataset a file at a time: once for what there is to do, and again for those videos.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.clips.correction import CORRECTION, JOB_FINDINGS, correction_of
+from curation.dataset.large_columns import id_numbers
 from curation.dataset.schema import CLIPS, merged_schema
 from curation.dataset.segment import Segment
 from curation.scorers.captions.kinds import CAPTIONS
@@ -122,7 +123,9 @@ class Unscored:
         self.all = self.stale = 0
         self.left_out: Counter[str] = Counter()
         parts: dict[int, Part] = {}
+        videos = [np.empty(0, np.uint64)]
         for table, lacks, left_out in self._tables():
+            videos.append(np.unique(id_numbers(table["source_id"])[lacks > 0]))
             if stale := self._stale_scores(table):
                 self.stale += int((np.any(list(stale.values()), axis=0) & (lacks > 0)).sum())
             self.all += table.num_rows
@@ -132,6 +135,7 @@ class Unscored:
                 part = parts.setdefault(code, Part(self._columns(code)))
                 part.clips += int((lacks == code).sum())
                 part.bytes += int(sizes[lacks == code].sum())
+        self._videos = np.concatenate(videos)
         self.parts = [parts[code] for code in sorted(parts)]
 
     def segments(self, part: Part, across_sources: bool = False) -> Iterator[StoredSegment]:
@@ -151,7 +155,7 @@ class Unscored:
         if self._again is not None:
             left_out.difference_update(self._again.column_names)
         sent = [name for name in self._schema.names if name not in left_out]
-        for table, lacks, _ in self._tables(tuple(sent)):
+        for table, lacks, _ in self._tables(tuple(sent), self._videos):
             bad_before = np.any([is_bad_answer(table[f"{column}_error"]) for column in part.columns], axis=0)
             table = table.select([*sent, "film_frames"]).append_column("bad_before", pa.array(bad_before))
             held: list[dict[str, Any]] = []
@@ -185,20 +189,24 @@ class Unscored:
         schema = pa.schema([self._schema.field(name) for name in ("clip_id", *written_columns(part.columns))])
         return pa.Table.from_pylist([row | {"clip_id": clip_id} for clip_id in segment.clip_ids], schema)
 
-    def _batches(self, columns: list[str]) -> Iterator[tuple[pa.Table, pa.Table | None]]:
+    def _batches(self, columns: list[str], videos: np.ndarray | None) -> Iterator[tuple[pa.Table, pa.Table | None]]:
         """Yield the stored rows, each batch with the decision's rows of its file."""
         for name in self._dataset.part_files("clips"):
-            decided = None if self._decision is None else self._decision.of(name)
-            for table in read_batches(self._dataset.storage, [name], columns, self._schema):
+            decided, rows = None if self._decision is None else self._decision.of(name), None
+            if videos is not None:
+                rows = np.isin(id_numbers(self._dataset.clip_part(name, ["source_id"])["source_id"]), videos)
+            for table in read_batches(self._dataset.storage, [name], columns, self._schema, rows):
                 yield table, decided
 
-    def _tables(self, more: tuple[str, ...] = ()) -> Iterator[tuple[pa.Table, np.ndarray, Counter[str]]]:
+    def _tables(
+        self, more: tuple[str, ...] = (), videos: np.ndarray | None = None
+    ) -> Iterator[tuple[pa.Table, np.ndarray, Counter[str]]]:
         """The clips that count; for each the columns that it lacks and can get, bit k for the k-th of `wanted`; and
-        `left_out` of these clips."""
+        `left_out` of these clips. `videos`: only the clips of those with these `id_numbers`."""
         columns = [*_LOOKED_AT, *read_columns(self._wanted), *columns_to_read(self._checked), *more]
         columns += _CAPTIONS if self._only == "uncaptioned" else ()
         columns += CHECKED_COLUMNS if self._only == "flawed-captions" else ()
-        for table, decided in self._batches(columns):
+        for table, decided in self._batches(columns, videos):
             table = self._corrections.applied(table)
             table = self._to_score_again(self._asked_for(self._committed(table)))
             left_out, dropped = Counter[str](), np.zeros(table.num_rows, bool)

@@ -1,7 +1,8 @@
 """Decide which file of a table each video's rows go into. This reads and writes no file.
 
 The format promises that a table of a few files is sorted as a whole, so there new rows join the file whose range has
-their key. In a larger table that would rewrite most files, so new rows go into new files, which absorb small ones.
+their key. It has as many files as it may, since a change of one row rewrites a whole file and its search index.
+In a larger table new rows would rewrite most files, so they go into new files, which absorb small ones.
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from pipelines.catalog.tables.files import file_name, file_number, next_number
 from pipelines.catalog.tables.spill import number
 
 _OVERFULL = 1.25  # of a file's usual rows; a sorted table is divided anew only after it has grown by a quarter
-_SHORTER = 1 / 2  # a large table's files against a sorted one's, since a change of one row rewrites its whole file
+_SHORTER = 1 / 2  # a large table's files against the longest of a sorted one
+_FEWEST_ROWS = 8192  # of a file; with fewer, opening it costs queries more than rewriting it costs changes
 _SMALL, _TINY = 1 / 2, 1 / 64  # of a new file's rows: one that may be absorbed, and one that always is
 _ABSORBED_RATIO = 4  # a new file absorbs one of up to so many times its rows, so the small files stay few
 _MOST_ABSORBED = 32  # a task has them open together
@@ -50,7 +52,7 @@ class Layout(NamedTuple):
     """How a table is divided into files.
 
     Attributes:
-        rows_per_file: where a file of a sorted table ends. It ends between two videos.
+        rows_per_file: where a file of a sorted table ends at the latest. It ends between two videos.
         sorted_files: a table of up to so many files is sorted as a whole.
         joins_files: whether small files are joined. None joins them when there are new rows.
     """
@@ -65,7 +67,10 @@ class Layout(NamedTuple):
 
     def new_file_rows(self, rows: int, files: int = 0) -> int:
         """Return where a new file of such a table ends."""
-        return self.rows_per_file if self.is_sorted(rows, files) else ceil(_SHORTER * self.rows_per_file)
+        if not self.is_sorted(rows, files):
+            return ceil(_SHORTER * self.rows_per_file)
+        even_rows = ceil(rows / max(1, self.sorted_files))
+        return min(self.rows_per_file, max(_FEWEST_ROWS, even_rows))
 
 
 class PlannedFile(NamedTuple):

@@ -53,6 +53,16 @@ def test_a_new_video_changes_one_file_of_a_sorted_table():
     assert (len(after), sum(after[name] != before[name] for name in after)) == (5, 1)
 
 
+def test_a_table_of_one_long_file_is_divided_and_stays_so_while_it_grows():
+    con, random, layout = spilling(), np.random.default_rng(0), Layout(122_880, 8)
+    one_file = {"part-00000.parquet": Counter(dict(sorted(videos(random, 1000, 100).items())))}
+    table = added(con, one_file, {}, layout)
+    assert [keys.total() for keys in table.values()] == [12_500] * 8
+    for _ in range(3):
+        before, table = table, added(con, table, videos(random, 1, 100), layout)
+        assert (len(table), sum(table[name] != before[name] for name in table)) == (8, 1)
+
+
 def test_many_small_additions_leave_few_files_and_the_full_ones_alone():
     con, random, layout = spilling(), np.random.default_rng(0), Layout(1000, 8)
     table = first = added(con, {}, videos(random, 100, 100), layout)
