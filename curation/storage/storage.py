@@ -242,6 +242,13 @@ class Storage:
                 self.fs.pipe_file(path, data)
             keep_copy(self.url(name), data)
 
+    def update(self, name: str, data: bytes) -> None:
+        """`write` a small file, unless it has this content. To write takes a store three times the requests."""
+        with suppress(FileNotFoundError):
+            if self.read(name) == data:
+                return
+        self.write(name, data)
+
     def _write_local(self, name: str, data: bytes | memoryview) -> None:
         try:
             with self.new_file(name) as file:

@@ -74,7 +74,6 @@ def transaction(
         elif not tables and uri not in _open.choices:
             locks.enter_context(_choices_locked(dataset))
             locks.enter_context(_among(_open.choices, uri))
-            locks.enter_context(as_listed())  # nobody else changes the choices now
             _migrate(dataset)
         warnings = hooks.call("after_storing", dataset) if follows else []
         yield warnings
@@ -174,8 +173,8 @@ def _choices_locked(dataset: Dataset) -> Iterator[None]:
         check_is_dataset(dataset)
     while True:
         open_for_reading(dataset, settled=True)
-        with exclusive(storage):
-            if storage.uri in _open.recovering or not _exists(dataset, WRITES):  # else its writer has died just now
+        with exclusive(storage), as_listed():  # nobody else changes the choices now
+            if storage.uri in _open.recovering or not storage.exists(WRITES):  # else its writer has died just now
                 yield
                 return
 

@@ -254,4 +254,4 @@ def read_job_filters(storage: Storage) -> JobFilters | None:
 
 
 def write_job_filters(storage: Storage, filters: JobFilters) -> None:
-    storage.write(NAME, json.dumps(filters._asdict()).encode())
+    storage.update(NAME, json.dumps(filters._asdict()).encode())

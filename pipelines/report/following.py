@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from curation.dataset.column_reader import SchemaError
 from curation.dataset.made_from import made_from, why_stale
 from curation.rules.rules import DECISION_NAME, RulesError
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import read_decision
 from pipelines.catalog.outputs import is_report_unfinished
@@ -39,6 +40,7 @@ def reported(dataset: Dataset) -> tuple[str | None, dict[str, str]]:
     return title and title[1], {}
 
 
+@as_listed()
 def follow(dataset: Dataset) -> None:
     """Write a stale report again, or replace it by a line that says how. A failure must not fail the change."""
     try:

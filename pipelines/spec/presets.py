@@ -132,7 +132,7 @@ def store_preset(storage: Storage, spec: Spec) -> None:
     """Note in a job's dataset which version of its preset it has."""
     name, adopts = spec.decision.preset_name, spec.decision.preset.endswith(NEWEST)
     preset = presets.read(name) if adopts else version_in(earlier_dataset(spec), name)
-    storage.write(PRESET_FILE, json.dumps({name: preset}).encode())
+    storage.update(PRESET_FILE, json.dumps({name: preset}).encode())
 
 
 def _changes(before: Preset, after: Preset, spec: Spec) -> dict[str, str]:

@@ -25,6 +25,7 @@ from workers.tasks import each
 
 _HOMES, _VISITORS = 100_000, 2_000_000  # of one bucket, on average: its memory, and its time
 _VISITORS_AT_ONCE = 20_000
+_SENT_HOMES = 2048  # so few travel with the tasks, since a temporary file takes an object store six requests
 _VISITORS_PER_HOME = 100  # of a task that reads old files; with fewer, aligning its candidates takes most of its time
 _PIECE = np.dtype([("start", np.int32), ("homes", np.int32), ("records", np.int32)])
 """The records of one bucket in one batch's file, those at home there first."""
@@ -61,11 +62,13 @@ class _Search(NamedTuple):
         pieces: of the bucket, by batch.
         visiting: batches whose older clips are read from their files. Without any, the bucket's own records visit.
         centroids: for those older clips.
+        homes: its records, if they are in no file.
     """
 
     pieces: np.ndarray
     visiting: Sequence[Batch] = ()
     centroids: np.ndarray | None = None
+    homes: np.ndarray | None = None
 
 
 def matches(
@@ -84,20 +87,26 @@ def matches(
         sample = _sample(storage, space, batches, count * neighbours.PER_CLUSTER)
         keys = sample[:, : signature.KEY_SIZE] if space == SIGNATURES else sample
         centroids = neighbours.centroids_in_groups(keys, count, buckets)
-    root, names = storage.uri, [_file(number) for number in range(len(batches))]
+    root, names = storage.uri, list[str]()
     try:
-        pieces, dimensions = np.zeros((buckets, len(batches)), _PIECE), 0
-        calls = ((root, name, space, batch, centroids, buckets) for name, batch in zip(names, batches, strict=True))
-        for number, (found, its_dimensions) in enumerate(wide_tasks(_scatter, calls)):
-            pieces[:, number], dimensions = found, max(dimensions, its_dimensions)
-            show(f"clustering {space.column}s", number + 1, len(batches))
+        pieces, dimensions, sent = np.zeros((buckets, len(batches)), _PIECE), 0, None
+        if homes <= _SENT_HOMES and buckets == 1:
+            reads = ((root, space, batch, centroids) for batch in batches if batch.home.any())
+            sent = np.concatenate(list(wide_tasks(_homes, reads)))
+            dimensions = sent["vector"].shape[1]
+        else:
+            names = [_file(number) for number in range(len(batches))]
+            calls = ((root, _file(number), space, each, centroids, buckets) for number, each in enumerate(batches))
+            for number, (found, its_dimensions) in enumerate(wide_tasks(_scatter, calls)):
+                pieces[:, number], dimensions = found, max(dimensions, its_dimensions)
+                show(f"clustering {space.column}s", number + 1, len(batches))
         if buckets > 1:
             searches: Iterable[_Search] = (_Search(some) for some in pieces)
             tasks = buckets
         else:
             groups = _visiting_groups(len(batches), clips, homes)
-            visits = (_Search(pieces[0], [batches[number] for number in group], centroids) for group in groups)
-            searches, tasks = chain([_Search(pieces[0])], visits), 1 + len(groups)
+            visits = (_Search(pieces[0], [batches[number] for number in group], centroids, sent) for group in groups)
+            searches, tasks = chain([_Search(pieces[0], homes=sent)], visits), 1 + len(groups)
         with closing(wide_tasks(_search, ((root, space, search, dimensions) for search in searches))) as results:
             for number, best in enumerate(results, start=1):
                 show(f"comparing {space.column}s", number, tasks)
@@ -154,6 +163,10 @@ def _read(root: str, space: Space, files: Sequence[str], wanted: np.ndarray) -> 
     return np.concatenate(list(_vectors(Storage(root), space, files, wanted)))
 
 
+def _homes(root: str, space: Space, batch: Batch, centroids: np.ndarray | None) -> np.ndarray:
+    return np.concatenate(list(_records(Storage(root), space, batch, batch.home, centroids)))
+
+
 def _scatter(
     root: str, name: str, space: Space, batch: Batch, centroids: np.ndarray | None, buckets: int
 ) -> tuple[np.ndarray, int]:
@@ -187,7 +200,8 @@ def _search(root: str, space: Space, task: _Search, dimensions: int) -> np.ndarr
                 found[at : at + records], at = np.frombuffer(data, kind), at + records
         return found
 
-    at_home = read([(batch, start, homes) for batch, (start, homes, _) in enumerate(pieces.tolist())])
+    of_homes = [(batch, start, homes) for batch, (start, homes, _) in enumerate(pieces.tolist())]
+    at_home = read(of_homes) if task.homes is None else task.homes
 
     def visitors(ranks: np.ndarray | None = None) -> Iterator[np.ndarray]:
         """Yield them all, or at least those with these ranks."""

@@ -33,7 +33,7 @@ from curation.scorers.duplicates.fingerprint import as_similarity
 from curation.scorers.duplicates.groups import COPY, COPY_MATCH, PARTIAL_MATCH, SAME, threshold_of
 from curation.scorers.duplicates.signature import CERTAIN
 from curation.storage.storage import Storage
-from curation.storage.store_cache import as_listed
+from curation.storage.store_cache import afresh, as_listed
 from pipelines.catalog.dataset import Dataset, is_compacted
 from pipelines.catalog.tables.change import Complete, new_values, unchanged
 from pipelines.catalog.tables.files import read_columns
@@ -121,7 +121,7 @@ _WITHOUT_SIGNATURE = "SELECT count(fingerprint) FROM known WHERE copy_signature 
 def near_duplicates_of(spec: Spec, dataset: Dataset, *, show: Show = lambda *_: None) -> Complete:
     """What `compact` calls for every table of clips. Does nothing where the job has neither embeddings nor
     fingerprints, or wants none of this."""
-    with enough_room():
+    with enough_room(), afresh():  # its tasks write files for each other
         return _find(dataset, "similarity" in spec.choices(), show) if spec.models.near_duplicates else unchanged
 
 

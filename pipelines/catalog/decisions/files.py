@@ -369,7 +369,7 @@ def store(dataset: Dataset, record: dict[str, Any], schema: pa.Schema, rows: Ite
     schema = schema.with_metadata({**schema.metadata, _RECORD: written})
     remove_copy = partial(dataset.storage.remove, f"decisions/{name}.yaml")
     write_parquet(dataset, f"decisions/{name}.parquet", schema, rows, ready=remove_copy)
-    copy_record(dataset, name)
+    dataset.storage.write(f"decisions/{name}.yaml", written)
     remove_unlisted_parts(dataset)
 
 

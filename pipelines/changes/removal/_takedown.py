@@ -1,6 +1,5 @@
 """What a takedown knows of the places that hold copies."""
 
-import glob
 import posixpath
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -13,6 +12,7 @@ from curation.dataset.parts import canonical_uri
 from curation.dataset.versions import Versions
 from curation.runs.files import DATASETS
 from curation.storage.storage import Storage
+from curation.storage.store_cache import as_listed
 from curation.stored_records import NewerFormat, parse_record
 from pipelines.catalog.dataset import Dataset
 from pipelines.changes.removal.media import Show
@@ -45,6 +45,7 @@ class Noted:
         return [Storage(uri) for uri in sorted(self.found[kind])]
 
 
+@as_listed()
 def find_noted(dataset: Storage) -> Noted:
     """Look up every place. One whose note names no kind is known by the records that Clipmill has written into it."""
     noted = Noted()
@@ -114,10 +115,10 @@ def _is_among(dataset: Storage, origins: Iterable[str]) -> bool:
 
 def _own_exports(dataset: Storage) -> Iterator[tuple[str, Kind]]:
     """Yield the exports inside the dataset, whose notes name their old places once it has moved."""
-    root = dataset.path()
-    for folders in ("exports/*", "exports/*/*"):
-        for record in dataset.fs.glob(f"{glob.escape(root)}/{folders}/{RECORD}"):
-            yield Storage(dataset.url(posixpath.dirname(record).removeprefix(f"{root}/"))).uri, "export"
+    for outer in (f"exports/{name}" for name in dataset.folders("exports")):
+        for folder in (outer, *(f"{outer}/{name}" for name in dataset.folders(outer))):
+            if dataset.exists(f"{folder}/{RECORD}"):
+                yield Storage(dataset.url(folder)).uri, "export"
 
 
 def _holding_runs(dataset: Storage) -> Iterator[tuple[str, Kind]]:

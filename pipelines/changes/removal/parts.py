@@ -11,6 +11,7 @@ from curation.dataset.media import is_in_part
 from curation.dataset.parts import Parts, read_parts
 from curation.dataset.schema import CLIPS
 from curation.dataset.segment import PRUNED
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset
 from pipelines.catalog.tables.change import Change, Complete, FileContents, unchanged
 from pipelines.catalog.tables.unfinished import REMOVAL
@@ -23,6 +24,7 @@ from pipelines.store.dependents import Dependent, is_part_of_original, media_in_
 from pipelines.store.small_sources import LOCATION_COLUMNS, with_new_locations
 
 
+@as_listed()
 def parts_holding(dataset: Dataset, videos: Sequence[Removed]) -> dict[str, list[str] | None]:
     """By the place of each part that has any of these videos, or an unfinished removal, its names of them.
 

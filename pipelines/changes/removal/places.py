@@ -116,29 +116,29 @@ def _find_inputs(takedown: Takedown) -> Iterator[Trace]:
         yield from (Trace(storage.url(f"{UPLOADS}/{name}"), what, remains) for name in names)
 
 
+@as_listed()
 def _clear_uploads(takedown: Takedown) -> None:
     storage = takedown.dataset.storage
     delete_uploads(storage, (storage.url(f"{UPLOADS}/{name}") for name in _uploaded(takedown)))
 
 
-def _clear_decisions(takedown: Takedown) -> None:
+def _clear_choices(takedown: Takedown) -> None:
+    dataset = takedown.dataset
     takedown.show("updating decisions")
-    decisions.drop_rows(takedown.dataset, takedown.seconds)
+    with transaction(dataset):
+        decisions.drop_rows(dataset, takedown.seconds)
+        forget(dataset, list(takedown.seconds))
+        forget_clips(dataset, takedown.seconds)
+        write_records(dataset, dict.fromkeys(identities(takedown.videos)))
 
 
+@as_listed()
 def _clear_shards(takedown: Takedown) -> None:
     purge_versions(takedown.dataset.storage, takedown.seconds, takedown.show)
     shards.purge(takedown.dataset.storage, takedown.seconds, takedown.show)
 
 
-def _clear_edits(takedown: Takedown) -> None:
-    dataset = takedown.dataset
-    forget(dataset, list(takedown.seconds))
-    forget_clips(dataset, takedown.seconds)
-    with transaction(dataset):
-        write_records(dataset, dict.fromkeys(identities(takedown.videos)))
-
-
+@as_listed()
 def _clear_tables(takedown: Takedown) -> None:
     dataset, storage, videos = takedown.dataset, takedown.dataset.storage, takedown.videos
     takedown.show("updating tables")
@@ -200,9 +200,9 @@ def _find_names(takedown: Takedown) -> Iterator[Trace]:
 _PLACES = (
     _Place(_find_inputs, _clear_uploads),
     _Place(_other_videos.find_kept_copies, _other_videos.tag_dropped_copies),
-    _Place(_own("decisions sets", "its verdicts"), _clear_decisions),
+    _Place(_own("decisions sets", "its verdicts")),
+    _Place(_own("edits", "its edited captions, tags and corrections"), _clear_choices),
     _Place(_own("shards versions", "its exported clips and captions"), _clear_shards),
-    _Place(_own("edits", "its edited captions, tags and corrections"), _clear_edits),
     _Place(_own("media clips sources", "its clips, thumbnails, captions and scores"), _clear_tables),
     _Place(_own("cache/search", "its embeddings"), _clear_index),
     _Place(_copies.find_copies, _copies.clear_copies),

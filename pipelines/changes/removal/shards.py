@@ -40,11 +40,17 @@ log = logging.getLogger("clipmill.remove")
 
 def _export_folders(storage: Storage) -> list[str]:
     """Every folder below shards/. Raises NewerFormat."""
-    storage.fs.invalidate_cache()
     for name in storage.folders("shards"):
         check_format(storage, f"shards/{name}")
-    found = storage.fs.find(storage.path("shards")) if storage.exists("shards") else []
-    return sorted({path.removeprefix(f"{storage.path()}/").rpartition("/")[0] for path in found})
+    return sorted(_with_files(storage, "shards"))
+
+
+def _with_files(storage: Storage, folder: str) -> Iterator[str]:
+    inner = storage.folders(folder)
+    if len(storage.names(folder)) > len(inner):
+        yield folder
+    for name in inner:
+        yield from _with_files(storage, f"{folder}/{name}")
 
 
 def folders(storage: Storage) -> list[str]:
@@ -150,7 +156,7 @@ def _rewrite(storage: Storage, stem: str, doomed: set[str]) -> None:
     if not offsets:
         storage.remove(f"{stem}.tar")
     elif index is not None:
-        _replace(storage, name, _updated(index, offsets, int(storage.fs.size(storage.path(f"{stem}.tar")))))
+        _replace(storage, name, _updated(index, offsets, storage.size(f"{stem}.tar")))
     storage.remove(name + _ASIDE)
 
 

@@ -125,7 +125,7 @@ def recorded_keys(storage: Storage, name: str) -> Keys:
 
 def record_keys(storage: Storage, name: str, keys: Keys) -> None:
     """Write them beside the shards."""
-    storage.write(f"shards/{name}/{KEYS}", (json.dumps(asdict(keys), indent=1) + "\n").encode())
+    storage.update(f"shards/{name}/{KEYS}", (json.dumps(asdict(keys), indent=1) + "\n").encode())
 
 
 def _keys_in_shards(storage: Storage, name: str) -> Keys:

@@ -17,6 +17,7 @@ from curation.rules import presets
 from curation.rules.sampling_rules import COPIES
 from curation.scorers.captions.caption_flaws import BAD_ANSWERS
 from curation.scoring.column import NON_FINITE
+from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset, DatasetError
 from pipelines.catalog.decisions.files import bounds_of, read_decision
 from pipelines.catalog.queries.cache import open_catalog
@@ -67,6 +68,7 @@ class Stock(NamedTuple):
     usable_s: float
 
 
+@as_listed()
 def stock_of(dataset: Dataset, decision: str) -> Stock | None:
     """Return None if the dataset has no such decision yet."""
     try:

@@ -144,7 +144,8 @@ class Inputs:
             of_command("decide", root, "--rules", self.work / "rules.yaml", "--name", name)
         ratings = f"{root}-ratings.parquet"
         pq.write_table(pa.table({"clip_id": clips["clip_id"], "rating": np.random.rand(len(clips))}), ratings)
-        another = self.videos(PIECES + 1) / f"{PIECES:05d}.mp4"
+        with_clips = next(Path(uri) for uri in uris if Path(uri).parent == self.videos(PIECES))
+        another = self.videos(2 * PIECES) / f"{PIECES + int(with_clips.stem):05d}.mp4"
         return {"clip": clips["clip_id"][0].as_py(), "unwanted": last, "ratings": ratings, "another": str(another)}
 
 
