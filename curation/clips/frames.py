@@ -128,6 +128,25 @@ class ClipFrames:
         images = [cv2.cvtColor(cv2.resize(self.sampled[place], size), cv2.COLOR_GRAY2RGB) for place in places]
         return np.stack(images), self.edges_s[self.numbers[places]]
 
+    def colored_key_frames(self, short_side: int, box: Box | None, trim: CleanRange | None) -> Timed:
+        """Return `rough_key_frames` of a part of the clip, with the colors of the small frames.
+
+        As in a video, color has about half the resolution of brightness. This spares a second decode.
+        """
+        self.decode()
+        numbers = [number for number in self.numbers if trim is None or trim.start <= number < trim.end]
+        size = fitted(self._size, min(short_side, *self.sampled.shape[1:]))
+        if not numbers or (box and min(box.size) * size[0] / self._size[0] < min(SMALL_PX, *box.size)):
+            return self.rgb(None, short_side, box, trim)
+        numbers = [numbers[0], numbers[len(numbers) // 2], numbers[-1]]
+        small, small_times_s = self._small
+        images = []
+        for number in numbers:
+            gray = self.sampled[np.searchsorted(self.numbers, number)]
+            image = _colored(gray, small[np.searchsorted(small_times_s, self.edges_s[number])], size)
+            images.append(box.cut(image, self._size) if box else image)
+        return np.stack(images), self.edges_s[numbers]
+
     def rgb(
         self,
         fps: float | None,
@@ -213,6 +232,13 @@ def reduced(image: Images, short_side: int) -> Images:
     """Return an image with at most this short side."""
     size = fitted((image.shape[1], image.shape[0]), short_side)
     return np.asarray(cv2.resize(image, size, interpolation=cv2.INTER_AREA), np.uint8)
+
+
+def _colored(gray: Images, small: Images, size: tuple[int, int]) -> Images:
+    """Return an RGB image with the brightness of one image and the colors of another."""
+    image = cv2.resize(cv2.cvtColor(small, cv2.COLOR_RGB2YCrCb), size)
+    image[..., 0] = cv2.resize(gray, size)
+    return np.asarray(cv2.cvtColor(image, cv2.COLOR_YCrCb2RGB), np.uint8)
 
 
 def _completed(known: Views, info: VideoInfo, wanted: Mapping[str, Collection[int]]) -> Views:

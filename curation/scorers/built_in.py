@@ -24,7 +24,7 @@ from curation.scorers.speech.scorer import Speech
 from curation.scorers.text.scorer import Text
 from curation.scorers.transcript.scorer import Transcript
 from curation.scoring.plan import recording_crops
-from curation.scoring.scorer import Scorer
+from curation.scoring.scorer import INSPECT, Frames, Scorer
 
 SCORERS = recording_crops(
     Motion(),
@@ -59,7 +59,12 @@ It is also the order in which they run, except that in `inspect` those that see 
 
 
 def built_in_scorers(
-    *, paper_motion: bool, ocr: bool = True, header_crop_limit: float | None = None, text_stage: str = "text"
+    *,
+    paper_motion: bool,
+    ocr: bool = True,
+    header_crop_limit: float | None = None,
+    text_stage: str = "text",
+    inspects_images: bool = False,
 ) -> list[Scorer]:
     """Return `SCORERS`, set up for a job.
 
@@ -67,6 +72,7 @@ def built_in_scorers(
         paper_motion: measure `motion.coarse` by the paper's method.
         ocr, header_crop_limit: see `Overlays`.
         text_stage: `inspect` lets text detection share that stage's decode.
+        inspects_images: so do the embeddings and the checks.
     """
     scorers = list(map(copy.copy, SCORERS))
     for place, scorer in enumerate(scorers):
@@ -76,4 +82,7 @@ def built_in_scorers(
             scorers[place] = Overlays(ocr=ocr, header_crop_limit=header_crop_limit)
         elif isinstance(scorer, Text):
             scorer.stage = text_stage
-    return scorers
+        elif isinstance(scorer, Embedding | Drift | Checks) and inspects_images:
+            scorer.stage = INSPECT
+            scorer.frames = scorer.frames and Frames(exact=False, color=True)
+    return sorted(scorers, key=lambda scorer: scorer.stage != INSPECT)

@@ -34,12 +34,14 @@ class Frames:
         short_side: in pixels, at most. Frames are never enlarged.
         exact: False for the first, middle and last of the gray frames in `ClipInput.luma`.
         whole: the whole stored clip, also of one that is cropped or trimmed.
+        color: with `exact=False`, those frames get their color back.
     """
 
     fps: float | None = None
     short_side: int = 480
     exact: bool = True
     whole: bool = False
+    color: bool = False
 
     def __post_init__(self) -> None:
         if self.short_side < 2 or (self.fps is not None and not self.fps > 0):
@@ -117,8 +119,11 @@ class ClipInput:
         if wanted in self.sampled:
             return self.sampled[wanted]
         box, trim = (None, None) if wanted.whole else (self.crop, self.trim)
-        if not wanted.exact and wanted.fps is None and box is None:
-            return self.decoded.rough_key_frames(wanted.short_side)
+        if not wanted.exact and wanted.fps is None:
+            if wanted.color:
+                return self.decoded.colored_key_frames(wanted.short_side, box, trim)
+            if box is None:
+                return self.decoded.rough_key_frames(wanted.short_side)
         return self.decoded.rgb(wanted.fps, wanted.short_side, box, trim, threads)
 
     def cropped_data(self) -> bytes:

@@ -257,5 +257,6 @@ def _nodes_for(cpu_hours: float, gpu_hours: float, after: list[Step], within_h: 
 def _stages_of(spec: Spec) -> dict[str, tuple[str, ...]]:
     """The groups of actors that a spec asks for, and the stages that each runs."""
     tasks = spec.scoring_tasks()
-    finds_text = any(task.in_reader and "text" in task.choices for task in tasks)  # the sample may have timed it apart
-    return {"sources": (*_SOURCES, "text") if finds_text else _SOURCES} | {stage: (stage,) for stage in by_stage(tasks)}
+    roles = {role for task in tasks if task.in_reader for role in task.choices}
+    apart = [stage for role, stage in (("text", "text"), ("checks", "images")) if role in roles]  # in the sample, maybe
+    return {"sources": (*_SOURCES, *apart)} | {stage: (stage,) for stage in by_stage(tasks)}

@@ -38,7 +38,7 @@ from curation.weights.implementations import CHECK_MODEL, IMPLEMENTATIONS, LOCAL
 from curation.weights.registry import Choice, choose
 from curation.weights.retired import RETIRED, Replaced
 from pipelines.spec._models import Models, Text, column_name
-from pipelines.spec.sections import Clips, Cuts, Decision, Input, Resources, Scores, Shards, _Section
+from pipelines.spec.sections import Clips, Cuts, Decision, Input, Resources, Scores, Shards, Workers, _Section
 
 if TYPE_CHECKING:
     from curation.source import SourceSettings
@@ -278,6 +278,7 @@ class Spec(_Section):
             ocr="text" in choices,
             header_crop_limit=self.crop_limit() if self.shards.header_crop == "on" else None,
             text_stage=INSPECT if motion and self._inspects_text(choices) else "text",
+            inspects_images=self._inspects_images(),
         )
         built_in = [each.asking(self.asked_columns()) if isinstance(each, Captions) else each for each in built_in]
         if self.scores.motion == "only":
@@ -291,6 +292,11 @@ class Spec(_Section):
         """Whether text detection needs no stage of its own: its model is the fast one, and it is given no actors."""
         text, is_fast = self.scores.text, "text" in choices and choices["text"].implementation.name == "fast"
         return is_fast and (text.cpus, text.actors) == (1, "auto") and text.gpus in ("auto", 0)
+
+    def _inspects_images(self) -> bool:
+        """Whether CLIP needs no stage of its own, where decoding the clips again would take longer than CLIP does."""
+        is_for_checks = self.scores.checks == "on" and "similarity" not in self.models.choices()
+        return is_for_checks and self.scores.motion == "coarse" and self.resources.images == Workers()
 
     def _has_paper_motion(self) -> bool:
         version = self.scores.versions.motion_coarse
