@@ -260,7 +260,7 @@ def _versioned(choice: Choice) -> str | None:
 
 HASH_DIGITS = 8
 
-_CROP_AREA = "crop_area@13+436b1202+ada48d64"
+_CROP_AREA = "crop_area@14+436b1202+ada48d64"
 _STILL_VALID = {
     "camera_network": "camera_network+0194e005",
     "camera_network+418cfa2c": "camera_network@2+418cfa2c",
@@ -278,6 +278,7 @@ _STILL_VALID = {
     "crop_area@10+979224b2+ada48d64": _CROP_AREA,
     "crop_area@11+979224b2+ada48d64": _CROP_AREA,
     "crop_area@12+436b1202+ada48d64": _CROP_AREA,
+    "crop_area@13+436b1202+ada48d64": _CROP_AREA,
     "shared_jitter": "camera_path",
     "shared_jitter@2": "camera_path",
 }

@@ -12,7 +12,7 @@ rules:
   text_area: {max: 0.2}
   title_card: {max: 0.7}
   screen_recording: {max: 0.8}
-  graphics: {max: 0.85}
+  graphics: {max: 0.92}
   inset: {max: 0.8}
   split_screen: {max: 0.85}
   slideshow: {max: 0.6}

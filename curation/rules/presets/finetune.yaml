@@ -14,7 +14,7 @@ rules:
   overlay_left: {max: 0.4}
   crop_loss: {max: 0.25}
   crop_subject: {min: 0.95}
-  exposure: {min: 0.5}
+  exposure: {min: 0.4}
   block_damage: {max: 0.1}
   shake: {max: 0.7}
   stutter: {max: 0.02}

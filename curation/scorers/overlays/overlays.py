@@ -12,7 +12,7 @@ import numpy as np
 
 from curation.scorers.flaws.ranges import Flaw
 from curation.scorers.overlays._face_network import Face, FaceNetwork
-from curation.scorers.overlays._finders import MATCHED, SUSPECTED_INSET, View, find_overlays, with_flawed_frames
+from curation.scorers.overlays._finders import SUSPECTED_INSET, View, find_overlays, with_flawed_frames
 from curation.scorers.overlays._insets import has_straight_outline
 from curation.scorers.overlays._network import KINDS, Network, Prediction
 from curation.scorers.overlays._planes import Edges, Planes, size_for
@@ -28,8 +28,6 @@ from curation.scorers.text.text_area import PPOCRTextArea
 _MARKED_INSET = 0.35  # the mean of the network's masks
 _CHECKED_FRAMES, FACE_FRAMES = 3, 4
 _SURE_TEXT = 0.6
-_PURE_BLACK = 20  # gray levels; twice-converted black is 16
-_LARGEST_LOGO, _OFF_CENTRE = 0.5, 0.05  # of the image, and of its width
 _SMALLEST_CHECKED = 0.25  # of the image; `crop: auto` accepts no smaller crop
 
 
@@ -141,8 +139,6 @@ class OverlaySearch:
             marked = patches(prediction.overlay, prediction.overlay.mean(axis=0) / _MARKED_INSET, part)
             if not has_straight_outline(shown, [box.moved(-view.picture.left, -view.picture.top) for box, _ in marked]):
                 kinds["inset"] = SUSPECTED_INSET
-        if is_on_black(shown):
-            kinds["title_card"] = max(kinds["title_card"], MATCHED)
         return kinds
 
     def look(
@@ -166,19 +162,6 @@ class OverlaySearch:
             seen = [Face(box.within(view.picture), p) for box, p in in_frame]
             faces += faces_of_scene(seen, _certain(found, int(view.timeline.numbers[at])))
         return faces
-
-
-def is_on_black(frames: Luma) -> bool:
-    """Return whether most frames show only something in the middle of pure black, as an animated logo does."""
-
-    def shows_logo(frame: Luma) -> bool:
-        is_lit = frame[::2, ::2] > _PURE_BLACK
-        left, _, width, _ = cv2.boundingRect(is_lit.view(np.uint8))
-        is_centred = abs((left + width / 2) / is_lit.shape[1] - 0.5) < _OFF_CENTRE
-        is_framed = not (is_lit[[0, -1]].any() or is_lit[:, [0, -1]].any())
-        return is_framed and is_centred and bool(is_lit.mean() < _LARGEST_LOGO)
-
-    return 2 * sum(map(shows_logo, frames)) > len(frames)
 
 
 def faces_of_scene(faces: Sequence[Face], overlays: Sequence[Rect]) -> list[Face]:

@@ -80,7 +80,7 @@ class Bars(Inspection):
 
 class Overlays(Inspection):
     needs = ("picture_area",)
-    version = 13
+    version = 14
     columns = (
         Column(
             "crop_area",

@@ -11,6 +11,8 @@ from numpy.typing import NDArray
 from curation.scorers.overlays.bars import Luma, evenly
 
 _FRAMES = 5
+_VISIBLE_LEVELS = 6  # within 10 px; good night scenes have that in over a quarter of the image, and murky ones in less
+_MOST_RAISED = 2  # by detail; a night scene has some lights, and an underexposed one has none
 _MOST_ENLARGED = 1.7  # at 2, crisp renderings of 128 px count as blurred; at 1.5, a blurred test video of 144p does not
 
 
@@ -34,11 +36,16 @@ def sharpness(frames: Luma, own_scale: float = 1.0) -> float:
 
 
 def exposure(frames: Luma) -> float:
-    """Distance from all black or all white, 0 to 1: of the highlights from black, or of the shadows from white."""
+    """How much can be seen, 0 to 1: the distance of the highlights from black, or of the shadows from white.
+
+    A night scene is near black and yet full of detail. So the fraction of the image that shows detail can raise it.
+    """
     values = []
     for frame in evenly(frames, _FRAMES):
         shadows, highlights = np.searchsorted(_histogram(frame).cumsum(), (0.03, 0.97))
-        values.append(min(highlights, 255 - shadows) / 255)
+        contrast = cv2.morphologyEx(cv2.pyrDown(frame), cv2.MORPH_GRADIENT, np.ones((5, 5), np.uint8))
+        distance = min(highlights, 255 - shadows) / 255
+        values.append(np.clip(np.mean(contrast >= _VISIBLE_LEVELS), distance, _MOST_RAISED * distance))
     return float(np.median(values))
 
 

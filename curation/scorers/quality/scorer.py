@@ -15,7 +15,7 @@ from curation.scoring.column import Column, Words, field
 from curation.scoring.scorer import ClipInput
 from curation.weights.retired import OF_CLIP
 
-_MODELS = {"sharpness": "sharpness@2", "split_screen": "exact_seam", "shake": "camera_path"}
+_MODELS = {"sharpness": "sharpness@2", "exposure": "exposure@2", "split_screen": "exact_seam", "shake": "camera_path"}
 _MODELS |= dict.fromkeys(("repeated_frames", "stutter", "true_fps"), "regular_repeats")
 _DISTINCT = field(
     DISTINCT_FRAMES, pa.string(), "where frames repeat, a hex number: bit n is set if frame n is delivered"
@@ -33,7 +33,7 @@ class Quality(Inspection):
         ),
         Column(
             "exposure",
-            doc="0 for an all-black or all-white image, up to 1",
+            doc="0 for an all-black or all-white image, up to 1; detail raises that of a dark one",
             better="high",
             words=Words("exposure", low="poorly exposed"),
         ),

@@ -8,9 +8,9 @@ A rule helps in a video that has more mistakes without it, and harms in one that
 
 One rule is off at a time, and nothing is fitted again. The product has no switches: its functions are replaced here.
 
-Most of the rules are for kinds that are rare in short videos. The inset in a corner, wide faint lines, marks that shots
-share and the logo on black gain nothing on the tuning videos. They stay because the network alone lets the composed
-cases of their tests through, also after training on round insets and faint watermarks.
+Most of the rules are for kinds that are rare in short videos. The inset in a corner, wide faint lines and marks that
+shots share gain nothing on the tuning videos. They stay because the network alone lets the composed cases of their
+tests through, also after training on round insets and faint watermarks.
 
 Other rules were tried, and harmed as often as they helped: tracking whether a region moves with the scene, judging a
 logo once for a whole video, extending text to its banner, a cue for text that changes, searching a crop again, and
@@ -72,7 +72,6 @@ RULES = {
     "wide faint lines": [Switch(_regions, "_wide_lines", _returning([]))],
     "marks that shots share": [Switch(_regions, "_shared_marks", _returning([]))],
     "further frames": [Switch(overlays, "searched_frames", lambda real, frames, times, _: real(frames, times, None))],
-    "logo on black": [Switch(overlays, "is_on_black", _returning(False))],
     "black frames and fades": [Switch(_fades, "dark_ranges", _returning([]))],
 }
 RULES |= {f"cue `{cue}`": [_without_cue(cue)] for cue in _regions.WEIGHTS if cue not in ("bias", "peak")}

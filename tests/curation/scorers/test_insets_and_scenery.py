@@ -8,10 +8,9 @@ from curation.scorers.overlays._insets import corner_inset, has_straight_outline
 from curation.scorers.overlays._planes import shared_edges
 from curation.scorers.overlays._regions import find_regions
 from curation.scorers.overlays.bars import Rect
-from curation.scorers.overlays.overlays import is_on_black
 from curation.scorers.text.text_area import PPOCRTextArea
-from tests.curation.scorers.test_overlays import FRAME, findings, is_kept, write
-from tests.curation.scorers.test_quality import SHOTS, luma, warped
+from tests.curation.scorers.test_overlays import FRAME, findings, write
+from tests.curation.scorers.test_quality import SHOTS, luma
 
 pytestmark = pytest.mark.quick
 
@@ -61,24 +60,9 @@ def test_a_painting_or_a_texture_before_a_fixed_camera_is_no_inset():
     assert corner_inset(texture, FRAME) is None
 
 
-def glowing_emblem(middle=256):
-    frames = np.zeros((6, 288, 512), np.uint8)
-    for number, frame in enumerate(frames):
-        disc = cv2.GaussianBlur(cv2.circle(frame.copy(), (middle, 144), 90 + 3 * number, 255, -1), (0, 0), 8)
-        frame[:] = cv2.multiply(disc, warped(luma(*SHOTS[0])[0], 9 * number, 0), scale=1 / 160)
-    return frames
-
-
-def test_an_animated_logo_on_black_is_a_title_card():
-    found = findings(glowing_emblem())
-    assert found.kinds["title_card"] > 0.9
-    assert not is_kept(found)
-
-
-def test_a_dark_scene_is_no_logo():
-    assert not is_on_black(glowing_emblem(middle=150))
-    assert not is_on_black(luma(*SHOTS[0]) // 6)
-    assert not is_on_black(np.zeros((4, 288, 512), np.uint8))
+def test_a_subject_on_black_is_no_title_card():
+    disc = cv2.circle(np.zeros((288, 512), np.uint8), (256, 144), 90, 1, -1)
+    assert findings(luma(*SHOTS[0]) * disc).kinds["title_card"] < 0.5
 
 
 @pytest.mark.parametrize(("is_fixed", "peak", "regions"), [(True, 0.7, 0), (True, 0.99, 1), (False, 0.7, 1)])

@@ -37,7 +37,7 @@ def warped(frame: np.ndarray, x: float, y: float, zoom: float = 1) -> np.ndarray
 
 
 def on_a_slide(frame: np.ndarray, amount: int) -> np.ndarray:
-    return cv2.resize(np.pad(frame, 130 * amount, constant_values=230), (512, 288))
+    return cv2.resize(np.pad(frame, 190 * amount, constant_values=230), (512, 288))
 
 
 @pytest.mark.parametrize("shot", SHOTS)
@@ -62,6 +62,22 @@ def test_more_degradation_scores_worse(shot: tuple[str, int], score: str, degrad
     assert values == sorted(set(values), reverse="min" in RULES[score])
     assert passes(score, values[0])
     assert not passes(score, values[-1])
+
+
+def test_a_logo_on_black_is_flat_graphics_and_a_subject_on_black_is_not() -> None:
+    logo = cv2.circle(np.zeros((288, 512), np.uint8), (256, 110), 45, 255, 8, cv2.LINE_AA)
+    cv2.putText(logo, "STUDIOS", (176, 210), cv2.FONT_HERSHEY_DUPLEX, 1.2, 255, 2, cv2.LINE_AA)
+    disc = cv2.circle(np.zeros((288, 512), np.uint8), (256, 144), 76, 1, -1)
+    assert not passes("graphics", quality.graphics(logo[None]))
+    assert passes("graphics", quality.graphics(luma(*SHOTS[0]) * disc))
+
+
+def test_a_dark_image_is_well_exposed_only_if_it_shows_detail() -> None:
+    dark = luma(*SHOTS[0]) // 5
+    noise = np.random.default_rng(0).normal(35, 4, dark.shape).astype(np.uint8)
+    assert dark.max() < 255 * RULES["exposure"]["min"]
+    assert passes("exposure", quality.exposure(dark))
+    assert not passes("exposure", quality.exposure(noise))
 
 
 @pytest.mark.parametrize("half", [np.s_[:, 144:], np.s_[:, :, 256:]])
