@@ -65,10 +65,11 @@ class Checks(FrameModel):
         model: CheckModel = self._model
         odds = model.log_odds(vectors)
         sideways = odds["sideways"].mean()
-        if sideways > _SUSPECTED:  # so is a close view or a texture, but it looks no better if it is turned
+        if sideways > _SUSPECTED:  # so is a close view or one from above, but no turn of those looks upright
             middle = len(clip.frames) // 2
-            turned = model.tower.embed_images([np.rot90(clip.frames[middle], turns) for turns in (1, 3)])
-            sideways = odds["sideways"][len(vectors) // 2] - model.log_odds(turned)["sideways"].min()
+            turns = model.tower.embed_images([np.rot90(clip.frames[middle], quarters) for quarters in (1, 3)])
+            turned = model.log_odds(turns)["sideways"].min()
+            sideways = odds["sideways"][len(vectors) // 2] - turned if turned < 0 else -turned
         return {name: 1 / (1 + np.exp(-values)) for name, values in (odds | {"sideways": sideways}).items()}
 
 

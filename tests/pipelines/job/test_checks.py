@@ -2,14 +2,20 @@
 
 import subprocess
 import sys
+from itertools import islice
 from pathlib import Path
 
+import av
+import numpy as np
 import pytest
 from PIL import Image, ImageDraw, ImageFont
 
 import clipmill
+from curation.scorers.checks import Checks
+from curation.scoring.scorer import INSPECT, ClipInput, Context
 from curation.weights.fetch import is_at_hand
-from curation.weights.implementations import CLIP_B32
+from curation.weights.implementations import CHECK_MODEL, CLIP_B32
+from curation.weights.registry import Choice, load
 from pipelines.errors import Refused
 from pipelines.spec import Spec, parse_spec
 from pipelines.spec.changes import stored_job
@@ -59,6 +65,16 @@ def test_a_default_job_checks_its_clips_and_can_be_searched(videos: Path, tmp_pa
     assert names(clips.filter({"sideways": {"min": 0.98}})) == {"sideways"}
     assert names(clips.filter({"lettering": {"min": 0.8}})) == {"lettered"}
     assert names(clips.search("a cartoon rabbit")[:1]) == {"upright"}
+
+
+def test_a_view_from_above_does_not_lie_on_its_side() -> None:
+    model = load(Choice(CHECK_MODEL, CHECK_MODEL.weights))
+    scorer = Checks()
+    scorer.setup(Context(models={"checks": model}))
+    with av.open(film("bikes.mp4")) as video:
+        bus = [frame.to_ndarray(format="rgb24") for frame in islice(video.decode(video=0), 1, 30, 14)]
+    clips = [ClipInput(frame[None], np.zeros(1), b"", {}) for frame in bus]
+    assert max(scores["sideways"] for scores in scorer.score(clips)) < 0.5
 
 
 def test_a_clip_whose_lettering_is_cropped_away_is_checked_again(videos: Path, tmp_path: Path) -> None:
@@ -121,3 +137,13 @@ def test_the_checks_are_made_whichever_model_embeds(tmp_path: Path, models: obje
     spec = with_preset(with_settled_checks(job(tmp_path / "out", models=models)))
     assert {"lettering", "composed", "sideways"} <= spec.decision.rules.keys()
     assert {role: each.implementation.name for role, each in spec.choices().items()}.get("similarity") == embeds
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("keys", "stage"),
+    [({}, INSPECT), ({"models": {"profile": "small"}}, "images"), ({"resources": {"images": {"actors": 2}}}, "images")],
+)
+def test_clip_shares_the_decode_unless_it_has_a_stage_anyway(tmp_path: Path, keys: dict, stage: str) -> None:
+    tasks = with_settled_checks(job(tmp_path / "out", **keys)).scoring_tasks()
+    assert {task.stage for task in tasks if task.scorer.name in ("embedding", "lettering")} == {stage}
