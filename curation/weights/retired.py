@@ -59,8 +59,9 @@ _FAST = "pp_ocr_v6_small_fast"
 EARLIER_VERSIONS = (
     PAPER_MOTION,
     *(each for each in RETIRED if each.successor),
-    Replaced("scores.versions.inspect", 1, 2, "text_area", _FAST, f"{_FAST}@3"),
-    Replaced("scores.versions.inspect", 1, 2, "text_area", f"{_FAST}@2", f"{_FAST}@3"),
+    Replaced("scores.versions.inspect", 1, 2, "text_area", _FAST, f"{_FAST}@4"),
+    Replaced("scores.versions.inspect", 1, 2, "text_area", f"{_FAST}@2", f"{_FAST}@4"),
+    Replaced("scores.versions.inspect", 1, 2, "text_area", f"{_FAST}@3", f"{_FAST}@4"),
     Replaced("scores.versions.inspect", 1, 2, "exposure", "image_quality", "exposure@2"),
     Replaced("scores.versions.sharpness", 1, 2, "sharpness", "image_quality", "sharpness@2"),
     Replaced("scores.versions.block_damage", 1, 2, "block_damage", "fine_detail@1", "block_damage@2"),

@@ -23,6 +23,7 @@ _GLANCE_PX = 224 * 128  # a third of the cost
 _LINE_PX, _LONGEST_PX = 48, 320  # what the recognizer takes
 _SURE_BOX = 0.5  # mean probability of text in a box
 _SURE = 0.85  # probability of a character; patterns, faces and wheels are read as less probable ones
+_CAPITALS, _SMALL_LETTERS = slice(43, 69), slice(69, 95)  # of the recognizer's classes
 _FEWEST = 2  # characters of a readable line
 _REREAD_AREA = 0.035  # of the frame: two such boxes drop a clip by the paper's limit
 _REREAD_SIZE = 1.25  # of the box, for its second reading
@@ -40,7 +41,7 @@ class FastTextArea(_In16Bits):
     `small_print`: `boxes` also looks for small print, and reads a doubtful large box twice.
     """
 
-    name = "pp_ocr_v6_small_fast@3"
+    name = "pp_ocr_v6_small_fast@4"
 
     def __init__(
         self,
@@ -111,6 +112,7 @@ class FastTextArea(_In16Bits):
     def _characters(self, line: np.ndarray) -> int:
         batch = (line[..., ::-1].astype(np.float32) / 127.5 - 1).transpose(2, 0, 1)[None]
         steps = compiled_file(*self._recognizer, exact=False)([np.ascontiguousarray(batch)])[0][0]
+        steps[:, _CAPITALS] += steps[:, _SMALL_LETTERS]  # in a word like "WOW", nothing tells them apart
         best = steps.argmax(axis=1)
         is_new = (best > 0) & (np.diff(best, prepend=0) != 0)  # CTC: 0 is blank, and a repeat is the same character
         return int(np.count_nonzero(steps.max(axis=1)[is_new] > _SURE))

@@ -3,6 +3,7 @@
 import cv2
 import numpy as np
 import pytest
+from PIL import Image, ImageDraw, ImageFont
 
 from curation.scorers.text.fast_text import FastTextArea
 from curation.scorers.text.text_area import PPOCRTextArea, union_ratio
@@ -52,3 +53,10 @@ def test_faint_text_does_not_look_like_a_blank_frame() -> None:
 @pytest.mark.parametrize("name", ["bigbuckbunny.mp4", "bikes.mp4"])
 def test_foliage_and_streets_get_no_second_look(name: str) -> None:
     assert not any(map(has_small_print, film_frames(name, 3, step=20)))
+
+
+def test_a_word_whose_capitals_look_like_small_letters_is_confirmed() -> None:
+    image, font = Image.new("RGB", (512, 288), "gray"), ImageFont.truetype("DejaVuSans-Bold.ttf", 110)
+    ImageDraw.Draw(image).text((256, 144), "WOW", "yellow", font, "mm", stroke_width=11, stroke_fill="black")
+    frame = np.asarray(image.rotate(10, Image.Resampling.BICUBIC, fillcolor="gray"))
+    assert union_ratio(FastTextArea().boxes(frame), 288, 512) > 0.1
