@@ -235,10 +235,10 @@ def reduced(image: Images, short_side: int) -> Images:
 
 
 def _colored(gray: Images, small: Images, size: tuple[int, int]) -> Images:
-    """Return an RGB image with the brightness of one image and the colors of another."""
-    image = cv2.resize(cv2.cvtColor(small, cv2.COLOR_RGB2YCrCb), size)
-    image[..., 0] = cv2.resize(gray, size)
-    return np.asarray(cv2.cvtColor(image, cv2.COLOR_YCrCb2RGB), np.uint8)
+    """Return a small RGB image at `size`, with the fine detail of a gray one. That holds for every color space."""
+    coarse = cv2.resize(gray, small.shape[1::-1], interpolation=cv2.INTER_AREA)
+    detail = cv2.resize(gray, size).astype(np.int16) - cv2.resize(coarse, size)
+    return np.asarray((cv2.resize(small, size) + detail[..., None]).clip(0, 255), np.uint8)
 
 
 def _completed(known: Views, info: VideoInfo, wanted: Mapping[str, Collection[int]]) -> Views:

@@ -44,6 +44,7 @@ def views(clip: FinishedClip) -> dict[str, np.ndarray]:
     return {
         "key frame": key_frames(clip)[0],
         "small frame": ClipFrames(data).rgb(2, 128)[0][0],
+        "frame for CLIP": ClipFrames(data).colored_key_frames(288, None, None)[0][0],
         "loader": read_clip(data, 2, size[::-1], rates_fps=(1, 60), choose=random, crop=None, whole=True).pixels[0],
         "export": decoded(exported)[0].to_ndarray(format="rgb24"),
         "re-encoded shard": decoded(narrower)[0].to_ndarray(format="rgb24"),
