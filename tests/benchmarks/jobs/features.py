@@ -5,6 +5,7 @@
 WORK keeps the inputs, so the table can be measured in pieces. `curate` gets different pieces of VIDEO, 3 s long at
 320x180: ten, or --videos. The other rows work on a fresh copy of a dataset, in their order: ten such videos with
 embeddings, or these and --clips more from `grown_dataset`. Only the ten can be exported or scored.
+--edits gives the copy so many caption edits first, one by one.
 S3 is a SeaweedFS server that answers 30 ms late and shares the CPUs. Its CPU time, with that of the delay, is apart.
 
 A command or a Python program is timed with its start. CPU time is that of all its processes, and memory that of the
@@ -26,7 +27,8 @@ import time
 import uuid
 from collections import Counter
 from contextlib import ExitStack, contextmanager, suppress
-from itertools import product
+from functools import partial
+from itertools import cycle, product
 from pathlib import Path
 
 import av
@@ -37,6 +39,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from pipelines.catalog.dataset import Dataset
+from pipelines.catalog.rows.journal import CAPTION, Edits
+from pipelines.catalog.transaction import transaction
 from tests.benchmarks.harness import new_parser, of_command, peak_gib, print_table, timed
 from tests.benchmarks.large_datasets.grown_dataset import grow
 from tests.benchmarks.pages import visit
@@ -132,6 +137,16 @@ class Inputs:
                 of_command("curate", self.videos(PIECES), "-o", root, "--profile", "offline")
             noted.write_text(json.dumps(self._prepared(root)))
         return root, json.loads(noted.read_text())
+
+    def edited(self, root, number):
+        if not (folder := Path(f"{root}-edits-{number}")).exists():
+            dataset = Dataset(shutil.copytree(root, f"{folder}.unfinished", copy_function=os.link))
+            edits, clips = Edits(dataset), dataset.clips(["clip_id"])["clip_id"].to_pylist()
+            with transaction(dataset):
+                for index, clip in zip(range(number), cycle(clips)):
+                    edits.commit("edit caption", partial(dict, {(CAPTION, clip): f"Caption number {index}."}))
+            dataset.storage.local().rename(folder)
+        return folder
 
     def _prepared(self, root):
         clips = pq.read_table(root / "clips", columns=["clip_id", "source_uri", "duplicate_of"])
@@ -239,7 +254,7 @@ def costs(asked, inputs, size, place, way):
     rows = [name for name in (visit.STEPS if way == "page" else rows) if name in asked.rows and name != "curate"]
     if rows:
         root, values = inputs.dataset(asked.clips if size == "large" else 0)
-        values["data"] = place.copy(root)
+        values["data"] = place.copy(inputs.edited(root, asked.edits) if asked.edits else root)
         yield "floor", of_program(python(READING, values), place)
         if way == "page":
             yield from visit.costs(values["data"], rows, place)
@@ -288,6 +303,7 @@ def main():
         parser.add_argument(f"--{name}", nargs="+", choices=every, default=every)
     parser.add_argument("--videos", type=int, default=1000)
     parser.add_argument("--clips", type=int, default=100_000)
+    parser.add_argument("--edits", type=int, default=0)
     parser.add_argument("--off", nargs="+", choices=["text", "motion"], help="curate without filters and these scores")
     parser.add_argument("--delay-ms", type=float, default=30)
     parser.add_argument("--requests", action="store_true", help="count each row's by their purpose")

@@ -15,6 +15,7 @@ from curation.dataset.schema import CLIPS
 from curation.dataset.schema import SOURCES as SOURCE_ROWS
 from curation.dataset.segment import Segment, parquet_bytes, write_segment
 from curation.scorers.duplicates import neighbours as _neighbours
+from curation.scorers.duplicates.signature import signature
 from curation.scoring.finished_clip import FinishedClip
 from pipelines.api.whole_job import curate
 from pipelines.catalog.dataset import Dataset
@@ -179,6 +180,27 @@ def test_clusters_find_the_pairs_of_the_exact_search_and_later_only_new_clips_ar
     assert original not in {row["nearest_clip"] for row in left.values()}
     assert homes[:2] == [290, 30]
     assert homes[2] < 30
+
+
+def test_a_copy_finds_the_next_one_once_its_nearest_is_removed(tmp_path, monkeypatch):
+    monkeypatch.setattr(_neighbours, "EXACT_UP_TO", 1)
+    dataset, random = Dataset(tmp_path), np.random.default_rng(0)
+    frames = random.integers(0, 256, (12, 16, 16, 3), np.uint8)
+    copy = signature(frames[..., 0], np.linspace(0, 2, 13), frames).astype(np.float16).tolist()
+    for index, source in enumerate(SOURCES):
+        row = {"clip_id": str(index), "source_id": source, "start_pts": 0, "duration_s": 2.0, "embedding_model": MODEL}
+        row["embedding"] = random.normal(size=3 * 64).astype(np.float16).tolist()
+        row |= {"copy_signature": copy, "copy_signature_model": "copy_signature@2"}
+        write_segment(dataset.storage, Segment(source, 0, [FinishedClip(row, b"mp4", b"")]))
+
+    def copies_among(sources):
+        rows = [{"source_id": each, "source_uri": each, "status": "ok"} for each in sources]
+        dataset.storage.write("sources/part-00000.parquet", parquet_bytes(pa.Table.from_pylist(rows, SOURCE_ROWS)))
+        compact(dataset, near_duplicates_of(job(), dataset))
+        return pairs({row["clip_id"]: row for row in dataset.clips(["clip_id", "duplicate_of"]).to_pylist()})
+
+    assert copies_among(SOURCES) == {"1": "0", "2": "0", "3": "0"}
+    assert copies_among(SOURCES[1:]) == {"2": "1", "3": "1"}
 
 
 def test_a_removal_changes_only_the_clips_that_named_the_removed_one(tmp_path, monkeypatch):
