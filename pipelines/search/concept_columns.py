@@ -36,11 +36,11 @@ from pipelines.catalog.tables.commit import replace_tables, stage_file
 from pipelines.catalog.tables.tasks import over_parts, show_step, wide_tasks
 from pipelines.errors import Refused
 from pipelines.search import examples
-from pipelines.search.embedding_file import EmbeddingFile, count_models, usual_model
 from pipelines.search.quantizer import Rounded
 from pipelines.search.towers import Towers
 from pipelines.search.vectors import InFile
 from pipelines.spec import Spec
+from pipelines.store.embedding_file import EmbeddingFile, count_models, usual_model
 
 _INPUTS = ("clip_id", "gate", "embedding", "embedding_model", CORRECTION)
 _Frames = dict[str, np.ndarray]

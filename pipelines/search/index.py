@@ -27,7 +27,8 @@ from curation.storage.storage import Storage
 from curation.storage.store_cache import as_listed
 from pipelines.catalog.dataset import Dataset, DatasetError, is_compacted
 from pipelines.catalog.tables.tasks import over_parts
-from pipelines.search.embedding_file import (
+from pipelines.search.quantizer import Arrays, Codes, Quantizer
+from pipelines.store.embedding_file import (
     MODEL_COLUMNS,
     PAGE,
     Batch,
@@ -35,7 +36,6 @@ from pipelines.search.embedding_file import (
     count_models,
     usual_model,
 )
-from pipelines.search.quantizer import Arrays, Codes, Quantizer
 
 FOLDER = "cache/search"
 EXACT_UP_TO = 20_000

@@ -20,7 +20,7 @@ import pyarrow as pa
 from curation.scorers.concepts.classifier import Classifier, probability
 from curation.scorers.duplicates.clusters import nearest_codes, train_codebook
 from curation.scorers.embedding.scorer import FRAMES
-from pipelines.search.embedding_file import Batch, EmbeddingFile
+from pipelines.store.embedding_file import Batch, EmbeddingFile
 
 Arrays = Mapping[str, np.ndarray]
 

@@ -23,7 +23,9 @@ from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.part_scores import PartScores, reusable
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.catalog.tables.tasks import over_parts
-from pipelines.search.embedding_file import (
+from pipelines.search.index import Index, build_indexes, read_index, without_index, worth_indexing
+from pipelines.search.quantizer import Rounded
+from pipelines.store.embedding_file import (
     EMBEDDING_COLUMNS,
     MODEL_COLUMNS,
     Batch,
@@ -31,8 +33,6 @@ from pipelines.search.embedding_file import (
     count_models,
     usual_model,
 )
-from pipelines.search.index import Index, build_indexes, read_index, without_index, worth_indexing
-from pipelines.search.quantizer import Rounded
 
 # ----------------------------------------------------------------------------------------------------------------------
 # Where the embeddings of a dataset's clips are: in compacted files, in a running job's segments, or in memory.

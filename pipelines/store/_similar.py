@@ -14,6 +14,7 @@ from math import ceil
 from typing import NamedTuple
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.compute as pc
 
 from curation.scorers.duplicates import neighbours, signature
@@ -21,6 +22,7 @@ from curation.scorers.duplicates.groups import clip_vectors
 from curation.storage.storage import TEMPORARY_PREFIX, Storage
 from pipelines.catalog.tables.read import read_batches
 from pipelines.catalog.tables.tasks import wide_tasks
+from pipelines.store.embedding_file import LARGE_FILE, EmbeddingFile
 from workers.tasks import each
 
 _HOMES, _VISITORS = 100_000, 2_000_000  # of one bucket, on average: its memory, and its time
@@ -129,6 +131,11 @@ def _file(batch: int) -> str:
 
 def _vectors(storage: Storage, space: Space, files: Sequence[str], wanted: np.ndarray) -> Iterator[np.ndarray]:
     """Unit vectors of the wanted rows, or their signatures."""
+    if space.column == "embedding" and len(files) == 1 and len(wanted) >= LARGE_FILE and wanted.any():
+        models = pa.concat_tables(read_batches(storage, files, ["embedding_model"], rows=wanted))["embedding_model"]
+        for batch in EmbeddingFile.open(storage.uri, f"clips/{files[0]}", models[0].as_py()).batches(wanted):
+            yield clip_vectors(batch.frames).astype(np.float16)  # by its pages, three times as fast as with Arrow
+        return
     for table in read_batches(storage, files, [space.column], rows=wanted) if wanted.any() else ():
         values = pc.list_flatten(table[space.column]).to_numpy().reshape(len(table), space.frames, -1)
         yield (values[:, 0] if space == SIGNATURES else clip_vectors(values)).astype(np.float16)

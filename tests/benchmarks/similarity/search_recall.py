@@ -32,8 +32,9 @@ from curation.storage.storage import Storage
 from curation.weights.registry import Choice, choose, load, name_of
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.snapshot import Snapshot
-from pipelines.search import embedding_file, index, vectors
+from pipelines.search import index, vectors
 from pipelines.search.vectors import Vectors, Wanted
+from pipelines.store import embedding_file
 from tests.benchmarks.harness import new_parser
 from tests.pipelines.catalog.stored_scores import open_scores
 

@@ -22,11 +22,12 @@ from pipelines.catalog.rows.journal import CROP, FOOTAGE, Edits
 from pipelines.catalog.scores.clip_set import ClipSet
 from pipelines.catalog.scores.snapshot import Snapshot
 from pipelines.commands.main import main
-from pipelines.search import embedding_file, index, vectors
-from pipelines.search.embedding_file import PAGE, EmbeddingFile
+from pipelines.search import index, vectors
 from pipelines.search.find import Finder, Question, places_by_id, told
 from pipelines.search.quantizer import Quantizer
+from pipelines.store import embedding_file
 from pipelines.store.commit import compact
+from pipelines.store.embedding_file import PAGE, EmbeddingFile
 from tests.pipelines.many_files import table_sizes
 from tests.synthetic import make_dataset
 

@@ -165,6 +165,8 @@ def test_clusters_find_the_pairs_of_the_exact_search_and_later_only_new_clips_ar
     assert len(exact) == 31
     monkeypatch.setattr(_neighbours, "EXACT_UP_TO", 10)
     monkeypatch.setattr(_similar, "_HOMES", 100)
+    for module in ("_similar", "embedding_file"):  # read the embeddings by their pages
+        monkeypatch.setattr(f"pipelines.store.{module}.LARGE_FILE", 10)
     monkeypatch.setattr(_similar, "_VISITORS_AT_ONCE", 50)
     homes, count = [], _neighbours.cluster_count
     monkeypatch.setattr(_neighbours, "cluster_count", lambda number: homes.append(number) or count(number))
