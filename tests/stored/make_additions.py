@@ -47,8 +47,10 @@ def make_versions(place: Path) -> Path:
 
 def search_by_index(dataset: Path, example: str) -> list[dict[str, Any]]:
     """Return the clips that resemble one. All but the first have the index's estimate as their similarity."""
+    from pipelines.search.index import EmbeddingFile  # its module differs between releases
+
     with (
-        mock.patch("pipelines.search.embedding_file.LARGE_FILE", 1),
+        mock.patch(f"{EmbeddingFile.__module__}.LARGE_FILE", 1),
         mock.patch("pipelines.search.index.EXACT_UP_TO", 1),
         mock.patch("pipelines.search.vectors.RERANKED", 1),
     ):
