@@ -134,7 +134,7 @@ def _vectors(storage: Storage, space: Space, files: Sequence[str], wanted: np.nd
     if space.column == "embedding" and len(files) == 1 and len(wanted) >= LARGE_FILE and wanted.any():
         models = pa.concat_tables(read_batches(storage, files, ["embedding_model"], rows=wanted))["embedding_model"]
         for batch in EmbeddingFile.open(storage.uri, f"clips/{files[0]}", models[0].as_py()).batches(wanted):
-            yield clip_vectors(batch.frames).astype(np.float16)  # by its pages, three times as fast as with Arrow
+            yield clip_vectors(batch.frames).astype(np.float16)  # by its pages, which is faster than Arrow
         return
     for table in read_batches(storage, files, [space.column], rows=wanted) if wanted.any() else ():
         values = pc.list_flatten(table[space.column]).to_numpy().reshape(len(table), space.frames, -1)
