@@ -98,6 +98,7 @@ def test_a_stored_clip_is_trimmed_at_a_possible_cut_with_and_without_its_evidenc
         assert row["clean_continuity"] > 0.7 > row["continuity"]
 
 
+@pytest.mark.long
 def test_the_shots_of_a_video_get_one_crop_from_its_bars(tmp_path):
     options = ["-vf", "scale=960:404,pad=960:540:0:68,gblur=1.2", "-preset", "veryfast", "-crf", "30", "-threads", "1"]
     subprocess.run(["ffmpeg", "-v", "error", "-i", film("bikes.mp4"), *options, tmp_path / "a.mp4"], check=True)

@@ -61,6 +61,7 @@ def test_of_a_sampled_film_the_transitions_lie_where_its_frames_show_them() -> N
     assert sampled.doubtful == [(1, 2)]
 
 
+@pytest.mark.long
 def test_teaching_is_one_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

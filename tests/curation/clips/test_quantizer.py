@@ -138,6 +138,7 @@ def test_a_job_takes_the_frame_rate_into_account(tmp_path: Path) -> None:
     assert coarsest_qp_of(replace(info, nominal_rate=info.nominal_rate * 1000)) is None
 
 
+@pytest.mark.long
 def test_edges_between_bars_get_a_cheaper_search_if_the_export_crops_them(tmp_path: Path) -> None:
     def stored(filters: str, **settings) -> dict:
         (tmp_path / "web.mp4").write_bytes(footage(filters, WEB))

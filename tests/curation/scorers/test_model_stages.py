@@ -140,6 +140,7 @@ class Scripted:
         return ["a person walks past bicycles" if len(c) > 1 else CannotScore("too_short", "") for c in clips]
 
 
+@pytest.mark.long
 def test_caption_stage_captions_and_compares(
     clips: list[FinishedClip], similarity: ClipSimilarity, tmp_path: Path
 ) -> None:

@@ -90,6 +90,7 @@ def test_a_lost_field_shifts_no_later_frame(tmp_path, frames):
     assert np.array_equal(luma_of(dict(decode(info))[30]), frames[30])
 
 
+@pytest.mark.long
 def test_a_job_makes_a_clip_of_all_frames(tmp_path, frames):
     clipmill.curate(write(tmp_path / "fields.ts", frames), tmp_path / "out", preset="none", scores={"text": "off"})
     (clip,) = clipmill.open(tmp_path / "out")

@@ -37,6 +37,7 @@ def test_samples_are_the_same_on_any_ranks_and_workers_and_after_a_resume(
     assert sorted(expected) == [0, 1, 2, 3], "steps 1 and 2 were loaded, once"
 
 
+@pytest.mark.long
 def test_a_decoding_process_frees_none_of_the_trainers_garbage(tmp_path: Path) -> None:
     """On a GPU it may hold a CUDA event, and freeing that after a fork aborts the process."""
 
@@ -98,6 +99,7 @@ def test_decoding_processes_go_when_the_trainer_is_killed(shards: Path) -> None:
         time.sleep(0.01)
 
 
+@pytest.mark.long
 def test_a_trainer_that_fails_ends_with_its_decoding_processes(shards: Path) -> None:
     script = (
         "import sys; from pathlib import Path; from tests.model.data.small_dataset import small_dataset\n"

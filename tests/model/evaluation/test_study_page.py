@@ -33,6 +33,7 @@ def page(browser: Browser) -> Page:
     return browser.new_context(viewport={"width": 1280, "height": 800}).new_page()
 
 
+@pytest.mark.long
 def test_a_rater_votes_with_the_mouse_and_with_the_keyboard(study: Study, address: str, page: Page) -> None:
     page.goto(f"{address}/secret/?rater=me")
     page.wait_for_function("document.querySelectorAll('video').length == 2 && a.currentTime > 0 && b.currentTime > 0")

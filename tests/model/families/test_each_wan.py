@@ -71,6 +71,7 @@ def of_diffusers(folder: Path, image: Path | None, loras: list[Path]) -> torch.T
     return frames * 2 - 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("version", "task"), KINDS)
 def test_a_runs_loras_sample_in_diffusers_as_they_do_here_and_as_they_were_validated(
     tmp_path, shards, wan_of, photo, monkeypatch, version, task
@@ -148,6 +149,7 @@ def test_a_photo_is_learned_and_not_given_in_image_to_video(tmp_path, wan_of, ve
     assert (family.losses(batch) > 0).all()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["2.1-images", "2.2"])
 def test_precomputed_latents_train_alike_from_a_first_frame_without_the_autoencoder(
     tmp_path, wan_of, monkeypatch, version
@@ -165,12 +167,14 @@ def test_precomputed_latents_train_alike_from_a_first_frame_without_the_autoenco
     assert list(tmp_path.glob("latents/01-a/samples/*.mp4"))
 
 
+@pytest.mark.long
 def test_all_weights_of_a_model_for_images_train_and_load_in_diffusers(tmp_path, shards, wan_of, photo):
     trained = run(wan_run(tmp_path, shards, wan_of("2.1-images"), "name: a, steps: 1", task=IMAGE))
     ours = clipmill.sample(trained, "a square", image=photo, steps=STEPS, seed=VALIDATION_SEED)
     torch.testing.assert_close(ours, of_diffusers(trained, photo, []), atol=2e-4, rtol=0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", BOUNDARIES)
 def test_each_expert_trains_alone_and_on_its_side_of_the_boundary(tmp_path, shards, wan_of, monkeypatch, version):
     read, read_transformer = [], _files.read_transformer
@@ -206,6 +210,7 @@ def test_a_model_with_two_experts_needs_an_expert_and_a_lora(tmp_path, shards, w
         list(validate(wan_run(tmp_path, shards, wan_of("A14B"), stage)))
 
 
+@pytest.mark.long
 def test_another_trainers_lora_goes_to_the_expert_that_its_name_says(tmp_path, shards, wan_of):
     folder = wan_of("A14B")
     lora = run(wan_run(tmp_path, shards, folder, f"name: a, expert: low_noise, {LORA}"))
@@ -242,6 +247,7 @@ def test_the_command_samples_from_an_image_in_its_aspect_ratio_also_from_a_list(
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("precision", ["bf16", "fp32"])
 def test_frozen_weights_stay_in_fp8_and_give_nearly_the_same_losses(tmp_path, shards, wan_of, monkeypatch, precision):
     from model.training import export

@@ -43,6 +43,7 @@ def with_steps(config, steps, **changes):
     return replace(config, stages=(replace(config.stages[0], steps=steps, **changes),))
 
 
+@pytest.mark.long
 def test_no_step_and_no_validation_needs_the_encoder_and_a_resumed_run_encodes_nothing(
     tmp_path, shards, wan, events, monkeypatch
 ):
@@ -62,6 +63,7 @@ def test_no_step_and_no_validation_needs_the_encoder_and_a_resumed_run_encodes_n
     assert events == ["step"]
 
 
+@pytest.mark.long
 def test_too_many_captions_keep_the_encoder_which_is_copied_once_and_give_the_same_losses(
     tmp_path, shards, wan, events
 ):
@@ -75,6 +77,7 @@ def test_too_many_captions_keep_the_encoder_which_is_copied_once_and_give_the_sa
     assert metrics(loaded.parent) == metrics(cached.parent)
 
 
+@pytest.mark.long
 def test_missing_and_damaged_files_are_encoded_again(tmp_path, shards, wan):
     undisturbed = run(wan_run(tmp_path / "whole", shards, wan, STAGE))
     config = wan_run(tmp_path / "run", shards, wan, STAGE)
@@ -87,6 +90,7 @@ def test_missing_and_damaged_files_are_encoded_again(tmp_path, shards, wan):
     assert metrics(run(config).parent) == metrics(undisturbed.parent)
 
 
+@pytest.mark.long
 def test_another_encoder_does_not_get_the_first_ones_tokens(tmp_path, shards, wan, newer_wan):
     alone = run(wan_run(tmp_path / "alone", shards, newer_wan, STAGE))
     run(wan_run(tmp_path / "first", shards, wan, STAGE))

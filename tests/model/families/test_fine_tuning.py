@@ -53,6 +53,7 @@ def video(*arguments) -> bytes:
     return Path("out.mp4").read_bytes()
 
 
+@pytest.mark.long
 def test_a_lora_of_wan_is_fitted_to_the_clips_and_sampled_from_its_run_and_its_checkpoints(tmp_path, wan):
     shutil.copytree(wan, "base")
     text = recipe("--from", "base").stdout
@@ -82,6 +83,7 @@ def test_a_lora_of_wan_is_fitted_to_the_clips_and_sampled_from_its_run_and_its_c
     assert "other weights" in CliRunner().invoke(sample, refused).output
 
 
+@pytest.mark.long
 def test_a_run_of_all_of_svds_weights_is_the_start_of_a_lora():
     tiny_random_model("text_to_video", frames=4).save("base")
     run(shortened(recipe("--from", "base", "--all-weights").stdout))

@@ -39,6 +39,7 @@ def alive(monkeypatch):
     gc.enable()
 
 
+@pytest.mark.long
 def test_each_expert_is_read_once_for_a_stage_and_once_for_a_sample(tmp_path, shards, wan_of, alive, monkeypatch):
     marks, mark = [], StallWatch.mark
     monkeypatch.setattr(StallWatch, "mark", lambda self, *args: marks.append(args[0]) or mark(self, *args))
@@ -70,6 +71,7 @@ def test_exchanged_loras_leave_nothing_behind(tmp_path, shards, wan):
     assert torch.equal(videos[0], videos[2])
 
 
+@pytest.mark.long
 def test_a_caption_that_is_cut_is_reported(tmp_path, newer_wan, caplog):
     photos = write_photos(tmp_path / "photos", 2)
     (photos / "photo.0.txt").write_text("word " * 200)

@@ -59,6 +59,7 @@ def test_the_file_has_the_record_and_no_path_and_the_card_no_markup(download, tr
     assert "<b>" not in card
 
 
+@pytest.mark.long
 def test_prompts_get_the_trigger_word_from_the_file_or_else_from_the_run(tmp_path, download, trained, newer_wan):
     bare = tmp_path / "bare.safetensors"
     save_file(load_file(download), bare)
@@ -116,6 +117,7 @@ def test_a_validation_video_is_made_again_by_its_command(tmp_path, trained, shar
         assert np.abs(again - seen).mean() < (6 if about["is_beside_clip"] else 1), "of 255; both are compressed"
 
 
+@pytest.mark.long
 def test_the_step_at_which_a_stage_had_ended_stays_as_it_was(tmp_path, shards, wan):
     def train(steps: int, keys: str = "") -> Path:
         stage = f"name: a, steps: {steps}, lora: {{rank: 4}}, {keys}"
@@ -127,6 +129,7 @@ def test_the_step_at_which_a_stage_had_ended_stays_as_it_was(tmp_path, shards, w
     assert first.read_bytes() == before
 
 
+@pytest.mark.long
 def test_the_step_that_a_recipe_starts_from_is_not_thinned_out(tmp_path, shards, wan):
     def train(steps: int) -> Path:
         config = wan_run(tmp_path / "run", shards, wan, f"name: a, steps: {steps}, lora: {{rank: 4}}")
@@ -152,6 +155,7 @@ def test_a_name_tells_the_expert_by_a_word(expert, names):
     assert {name: expert_in_name(name) for name in names.split()} == dict.fromkeys(names.split(), expert)
 
 
+@pytest.mark.long
 def test_the_recipe_takes_a_download_of_both_experts_and_refuses_a_file_that_tells_none(tmp_path, shards, wan_of):
     stages = [f"name: {each}, expert: {each}, steps: 1, {KEYS}" for each in ("high_noise", "low_noise")]
     run(wan_run(tmp_path / "run", shards, wan_of("A14B"), *stages))

@@ -50,6 +50,7 @@ def keys_of(stage: Path) -> set[str]:
     return {key for line in lines for key in json.loads(line)["key"]}
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ranks")
 def test_two_ranks_that_are_killed_and_become_one_give_the_undisturbed_losses_of_both_experts(tmp_path, mixed, wan_of):
     def config(output, workers=0):
@@ -79,6 +80,7 @@ def test_image_to_video_learns_from_photos_and_validates_on_them(tmp_path, wan_o
     assert av.open(video).streams.video[0].frames == 9
 
 
+@pytest.mark.long
 def test_latents_keep_their_lengths_and_resume_exactly(tmp_path, mixed, wan):
     latents = tmp_path / "latents"
     config = mixed_run(tmp_path / "unused", mixed, wan, 6)
@@ -108,6 +110,7 @@ def test_each_length_is_previewed_held_out_and_validated(tmp_path, mixed, wan):
     assert all("mine, " in file.with_suffix(".json").read_text() for file in videos)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", ["photo", "caption", "turn"])
 def test_a_folder_that_has_changed_resumes_only_after_an_update(tmp_path, mixed, wan, change):
     def save_turned(orientation):
@@ -154,6 +157,7 @@ def test_svd_trains_at_several_lengths_and_on_photos(tmp_path, mixed):
     assert [av.open(file).streams.video[0].frames for file in sorted(stage.glob("samples/*.mp4"))] == [6, 6, 6, 3, 6]
 
 
+@pytest.mark.long
 def test_a_stage_that_began_without_the_nearest_frames_keeps_its_clips(tmp_path, wan, monkeypatch):
     shard = write_shard(tmp_path / "0.tar", [clip(0, rate=16), clip(1, rate=32), clip(2, rate=24)])
 

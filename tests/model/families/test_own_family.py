@@ -49,6 +49,7 @@ def weights(result: str | Path) -> dict[str, torch.Tensor]:
     return load_file(Path(result, "model.safetensors"))
 
 
+@pytest.mark.long
 def test_the_example_learns_and_its_dropout_repeats_when_it_is_recomputed_or_resumed(tmp_path, run_file):
     assert len((EXAMPLES / "world_model.py").read_text().splitlines()) < 150
     whole = run_file("whole", 12)
@@ -69,6 +70,7 @@ def test_the_example_learns_and_its_dropout_repeats_when_it_is_recomputed_or_res
     torch.testing.assert_close(weights(clipmill.train(further)), weights(result))
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ranks")
 def test_two_ranks_train_the_example_as_one_does(tmp_path, run_file):
     (tmp_path / "run.yaml").write_text(yaml.safe_dump(run_file("two", 3)))

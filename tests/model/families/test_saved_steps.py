@@ -32,6 +32,7 @@ def lora_run(output: Path, shards: Path, wan: Path, steps: int, **keys):
     return wan_run(output, shards, wan, f"name: a, steps: {steps}, lora: {{rank: 4}}", **keys)
 
 
+@pytest.mark.long
 def test_saved_steps_outlast_their_checkpoints_and_are_thinned_out_evenly(tmp_path, shards, wan):
     last = run(lora_run(tmp_path / "long", shards, wan, 12, saving="keep_loras: 4, keep: 1"))
     stage = last.parent
@@ -60,6 +61,7 @@ def test_a_stopped_run_has_the_lora_of_its_last_step(tmp_path, shards, wan):
     assert {weight.dtype for weight in weights.values()} == {torch.float32}
 
 
+@pytest.mark.long
 def test_an_error_inside_a_validation_pass_is_reported_and_changes_no_loss(tmp_path, shards, wan, monkeypatch, caplog):
     def fail_in_a_block(family, *args):
         family.network.blocks[1].ffn.register_forward_hook(lambda *_: torch.zeros(0).view(2, -1, 0))
@@ -80,6 +82,7 @@ def test_an_error_inside_a_validation_pass_is_reported_and_changes_no_loss(tmp_p
     assert "Traceback" in caplog.text
 
 
+@pytest.mark.long
 def test_a_process_that_ends_while_validating_loses_no_step_and_no_line(tmp_path, shards, wan, monkeypatch):
     class Killed(BaseException):
         pass
@@ -132,6 +135,7 @@ def test_validation_that_cannot_work_is_refused_before_training(tmp_path, shards
         list(validate(lora_run(tmp_path, shards, newer_wan, 1, saving=keys, task=task)))
 
 
+@pytest.mark.long
 def test_the_last_step_has_a_validation_video_also_if_the_run_was_stopped_there(tmp_path, shards, wan):
     def sampled_steps(output):
         return [int(path.name.split("-")[1]) for path in sorted(output.glob("01-a/samples/*.mp4"))]

@@ -100,6 +100,7 @@ def test_the_loss_is_that_of_diffusers_flow_matching_and_leaves_out_what_is_mask
     torch.testing.assert_close(family.losses(replace(batch, sigma=time / (1 - time)))[0], expected)
 
 
+@pytest.mark.long
 def test_precomputed_latents_train_alike_and_only_with_their_autoencoder(tmp_path, shards, wan, newer_wan):
     one = tmp_path / "one.tar"
     write_shard(one, [clip(0, frames=5)])  # so that every epoch has the same frames
@@ -131,6 +132,7 @@ def test_one_rank_computes_with_aligned_weights_as_several_do(tmp_path, shards, 
     assert trained == {0}
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ranks")
 def test_two_ranks_that_are_killed_and_become_one_give_the_undisturbed_bits(tmp_path, shards, wan):
     stage = "name: a, steps: 8, lora: {rank: 4}"
@@ -178,6 +180,7 @@ def test_compiled_blocks_give_the_plain_losses_and_gradients(tmp_path, shards, w
         assert metrics(compiled, name) == pytest.approx(metrics(plain, name), rel=tolerance)
 
 
+@pytest.mark.long
 def test_the_commands_compare_a_lora_with_its_model_and_convert_neither(tmp_path, shards, wan):
     lora = run(wan_run(tmp_path, shards, wan, "name: a, steps: 8, lora: {rank: 4, alpha: 8}"))
 

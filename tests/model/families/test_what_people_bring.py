@@ -65,6 +65,7 @@ def resting(config, lora: LoraConfig, **changes):
     return replace(config, stages=(replace(config.stages[0], lora=lora, learning_rate=1e-12, **changes),))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("trainer", ["Clipmill", "musubi", "DiffSynth"])
 def test_a_lora_is_sampled_and_trained_further_at_a_higher_rank(tmp_path, shards, wan, first, trainer):
     start = first if trainer == "Clipmill" else as_of(trainer, first, tmp_path / "theirs.safetensors")
@@ -78,6 +79,7 @@ def test_a_lora_is_sampled_and_trained_further_at_a_higher_rank(tmp_path, shards
     ).read_text()
 
 
+@pytest.mark.long
 def test_a_run_resumes_without_the_lora_that_it_started_from(tmp_path, shards, wan, first):
     start = shutil.copytree(first, tmp_path / "start")
 
@@ -91,6 +93,7 @@ def test_a_run_resumes_without_the_lora_that_it_started_from(tmp_path, shards, w
     assert metrics(run(config("run", 2)).parent) == metrics(undisturbed.parent)
 
 
+@pytest.mark.long
 def test_a_lora_is_read_by_a_process_that_has_loaded_no_model(first):
     """As `train recipe --lora` does."""
     program = (
@@ -99,6 +102,7 @@ def test_a_lora_is_read_by_a_process_that_has_loaded_no_model(first):
     assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True).stdout == "4\n"
 
 
+@pytest.mark.long
 def test_svd_trains_its_lora_further(tmp_path, shards, wan):
     tiny_random_model("text_to_video", frames=4).save(tmp_path / "base")
     config = wan_run(tmp_path / "first", shards, wan, "name: a, steps: 2, lora: {rank: 2, alpha: 6, all_layers: true}")
@@ -198,6 +202,7 @@ def test_a_lora_with_whole_weights_beside_its_pairs_is_not_applied_in_part(tmp_p
         clipmill.sample(wan, "a dog", lora=tmp_path / "distilled.safetensors", **SMALL)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["2.1", "A14B", "svd"])
 def test_a_merged_model_makes_the_video_of_its_loras(tmp_path, shards, wan_of, version):
     stages = ["name: a"] if version != "A14B" else [f"name: {e}, expert: {e}" for e in ("high_noise", "low_noise")]

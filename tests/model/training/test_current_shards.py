@@ -58,6 +58,7 @@ def trained_on(output):
     return {line.split()[0] for line in (output / "01-a/clips.txt").read_text().splitlines()}
 
 
+@pytest.mark.long
 def test_a_new_run_trains_on_the_reviewed_clips_and_one_that_has_begun_keeps_its_own(root, tmp_path, caplog):
     kept, output = drop_one(root), tmp_path / "run"
     run(config_of(root, output, 1))
@@ -111,6 +112,7 @@ def test_current_shards_kept_versions_and_shards_away_from_their_dataset_start_n
         update_shards([f"{root}/shards/default"])
 
 
+@pytest.mark.long
 def test_a_run_of_the_service_writes_only_its_owners_shards(root, monkeypatch):
     kept, before = drop_one(root), files(root / "shards")
     monkeypatch.setenv(VARIABLE, InputPolicy((str(root),)).dumps())

@@ -147,6 +147,7 @@ def test_a_replaced_holder_leaves_the_lease_that_it_has_renewed_too_late(tmp_pat
     assert (tmp_path / locks.NAME).exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", ["disk", "store"])
 def test_frozen_ranks_that_wake_after_the_run_has_ended_change_nothing(place, request, tmp_path, shards, monkeypatch):
     monkeypatch.setenv(RUN_ID, "launch")

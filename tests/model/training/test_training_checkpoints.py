@@ -261,6 +261,7 @@ def test_a_mounted_bucket_keeps_checkpoints_and_results_and_damage_is_not_export
     assert steps_in(checkpoints) == [2, 3], "a reader changes nothing"
 
 
+@pytest.mark.long
 def test_all_ranks_agree_on_damage_that_one_of_them_reads(tmp_path, shards):
     output, log = tmp_path / "run", tmp_path / "log"
     config = write_config(tmp_path / "run.yaml", output, shards, steps=2)

@@ -110,6 +110,7 @@ def test_a_checkpoint_that_left_out_no_second_copies_leaves_them_out_from_now_on
     assert not data.dataset.accurate_colors, "it keeps its darker frames"
 
 
+@pytest.mark.long
 def test_a_run_resumes_without_removed_clips_but_not_after_any_other_loss(tmp_path, caplog):
     dataset = tmp_path / "dataset"
     (dataset / "decisions").mkdir(parents=True)

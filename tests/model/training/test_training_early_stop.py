@@ -22,6 +22,7 @@ def train_with_an_endless_estimate(config, environment, log):
     training_runs.train(config, environment, log)
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ranks")
 def test_ranks_that_are_stuck_before_their_first_step_stop_without_a_fault(tmp_path, shards, monkeypatch):
     monkeypatch.setattr(training_runs, "train", train_with_an_endless_estimate)

@@ -189,6 +189,7 @@ def test_stages_share_their_process_groups_and_runs_do_not(tmp_path):
     assert len(set(map(id, found))) == 2
 
 
+@pytest.mark.long
 def test_the_attempt_after_a_step_without_memory_takes_a_smaller_layout(tmp_path, shards, monkeypatch, caplog):
     """The rehearsal has already taken a smaller one than the estimate."""
     update, run_passes = StageTrainer.update, Passes.run
@@ -214,6 +215,7 @@ def test_the_attempt_after_a_step_without_memory_takes_a_smaller_layout(tmp_path
     assert "layout: micro_batch 1 x 4" in caplog.text
 
 
+@pytest.mark.long
 def test_a_failed_compilation_falls_back_with_a_warning(tmp_path, shards, monkeypatch, caplog):
     def without_compiler(graph, inputs):
         raise RuntimeError("no C++ compiler")

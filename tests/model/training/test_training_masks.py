@@ -84,6 +84,7 @@ def test_the_loss_is_themean_outside_the_mask(weighted):
     assert masked[2] == 0
 
 
+@pytest.mark.long
 def test_clips_and_their_precomputed_latents_train_with_the_same_masks(tmp_path):
     def first_loss(name, shards):
         run(replace(config, output=str(tmp_path / name), data=replace(config.data, shards=(str(shards),))))

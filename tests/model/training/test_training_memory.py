@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 import torch
 from safetensors.torch import load_file
 
@@ -20,6 +21,7 @@ def test_the_loaded_first_stage_does_not_count_against_the_later_ones(tmp_path, 
     assert training_run.run(small_run(tmp_path, shards, *stages)).exists()
 
 
+@pytest.mark.long
 def test_a_lora_on_frozen_bf16_weights_is_the_lora_on_float32_weights(tmp_path, shards, monkeypatch):
 
     tiny_random_model("image_to_video", frames=4).save(tmp_path / "start")

@@ -101,6 +101,7 @@ def test_muon_resumes_on_another_number_of_ranks(tmp_path: Path, several_shards:
     torch.testing.assert_close(result(tmp_path / "resumed"), result(tmp_path / "whole"))
 
 
+@pytest.mark.long
 def test_replicas_of_shards_train_alike(tmp_path: Path, several_shards: Path, one_rank: Path) -> None:
     """Two groups of two ranks (HSDP): the same losses and gradients, up to rounding. Each saves half of the tensors."""
     config = _config(tmp_path, several_shards, every=100, steps=2, compute=", replicate: 2", later="")
@@ -116,6 +117,7 @@ def test_replicas_of_shards_train_alike(tmp_path: Path, several_shards: Path, on
         assert ours["grad_norm"] == pytest.approx(theirs["grad_norm"], rel=2e-2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("replicate", [1, 2])
 def test_one_exchange_a_step_trains_alike(tmp_path: Path, several_shards: Path, one_rank: Path, replicate: int) -> None:
     """Weights stay gathered and gradients stay local until the last of a rank's two micro-steps."""

@@ -174,6 +174,7 @@ with torchrun.killed_if_frozen(lambda: 1.0):
 """
 
 
+@pytest.mark.long
 def test_a_frozen_rank_does_not_keep_its_agent_waiting(tmp_path):
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     command = [sys.executable, "-c", _FREEZING_RANK]

@@ -59,6 +59,7 @@ def test_the_umask_decides_who_can_read_a_run():
     assert modes == {(True, 0o770), (False, 0o660)}
 
 
+@pytest.mark.long
 def test_a_moved_run_resumes(caplog):
     caplog.set_level("INFO", "clipmill.train")
     assert is_done(chain("a", "b"), 2)
@@ -86,6 +87,7 @@ def test_other_weights_at_the_same_path_are_another_start():
         is_done(chain("a"), 1)
 
 
+@pytest.mark.long
 def test_training_a_run_further_strands_no_run_that_began_from_it():
     def follower(output, start="run/02-b/model", **stage):
         return chain("c", output=output, start=start, **{"steps": 1} | stage)

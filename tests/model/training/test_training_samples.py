@@ -19,6 +19,7 @@ from tests.model.training.training_configs import FEW, small_run, written
 from tests.model.training.training_shards import clip, write_shard
 
 
+@pytest.mark.long
 def test_clips_are_sampled_at_the_size_of_their_bucket(tmp_path: Path) -> None:
     clips = write_shard(tmp_path / "0.tar", [clip(0, size=(64, 32)), clip(1, size=(32, 48)), clip(2, size=(64, 32))])
     config = small_run(
@@ -77,6 +78,7 @@ def test_a_sample_of_a_clip_in_a_folder_of_its_shard_lies_with_the_others(tmp_pa
     assert found[0].name == "step-00000001-a-..-..-..-..-b-0.mp4"
 
 
+@pytest.mark.long
 def test_sampling_on_the_way_changes_no_update(tmp_path: Path, shards: Path) -> None:
     losses = []
     for validate_every in (0, 1):

@@ -46,6 +46,7 @@ def test_a_chain_of_stages_and_a_lora_trains_and_samples(tmp_path: Path, shards:
     assert run(config) == adapter, "a finished run is not run again"
 
 
+@pytest.mark.long
 def test_nothing_of_a_stage_is_in_memory_when_the_next_one_begins(
     tmp_path: Path, shards: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -78,6 +79,7 @@ def test_other_tasks_train_and_sample(tmp_path: Path, shards: Path, name: str, t
         assert model.mask_embedding.z_m.abs().max() > 0, "the mask was learned"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "stage",
     [
@@ -111,6 +113,7 @@ def test_the_exported_model_gives_the_video_that_was_validated(
     torch.testing.assert_close(sample_like(exported, *asked), video, atol=1e-4, rtol=0)
 
 
+@pytest.mark.long
 def test_what_every_rank_holds_whole_trains_beside_sharded_weights(tmp_path: Path, shards: Path) -> None:
     """As on GPUs: sums as they come, and the fused optimizer."""
     config = small_run(tmp_path / "run", shards, f"preset: interpolation, frames: 3, learned_c_in: function, {FEW}")

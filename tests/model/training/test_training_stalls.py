@@ -75,6 +75,7 @@ def train_while_nccl_hangs(config, environment, log):
     training_runs.train(config, environment, log)
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ranks")
 def test_a_hang_while_nccl_starts_ends_the_attempt_with_advice(tmp_path, shards, monkeypatch):
     monkeypatch.setattr(training_runs, "train", train_while_nccl_hangs)
@@ -102,6 +103,7 @@ def train_with_a_stall(config, environment, log):
     training_runs.train(config, environment, log)
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ranks")
 def test_a_rank_that_waits_for_data_or_is_frozen_is_named(tmp_path, shards, monkeypatch):
     monkeypatch.setattr(training_runs, "train", train_with_a_stall)

@@ -38,6 +38,7 @@ def _without_random_names(names):
     return sorted(re.sub(r"_\w{12}\.distcp", "", name) for name in names if "tfevents" not in name)
 
 
+@pytest.mark.long
 def test_a_chain_resumes_from_the_store_and_ends_as_on_a_disk(s3_bucket, shards, tmp_path, monkeypatch):
     def chain(output, steps, *later):
         first = f"preset: image-to-video-320, name: a, steps: {steps}, {FEW}"

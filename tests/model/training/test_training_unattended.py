@@ -98,6 +98,7 @@ def undisturbed(tmp_path_factory, shards):
     return losses_of(output)
 
 
+@pytest.mark.long
 def test_a_closed_terminal_saves_and_the_resumed_run_says_what_it_lost(tmp_path, shards, undisturbed, monkeypatch):
     config = config_of(tmp_path, shards)
     before = signal.signal(signal.SIGHUP, signal.SIG_DFL)
@@ -127,6 +128,7 @@ def test_under_nohup_a_closed_terminal_stops_nothing():
     assert not request.is_asked()
 
 
+@pytest.mark.long
 def test_a_killed_decoding_process_is_replaced(tmp_path, shards, undisturbed, monkeypatch, caplog):
     write_video(torch.zeros(2, 3, 64, 64), tmp_path / "a.mp4", fps=2)  # as a validation does, which a fork must survive
     is_first = multiprocessing.get_context("fork").Semaphore(1)
@@ -168,6 +170,7 @@ def test_a_stop_does_not_wait_for_a_read_that_is_stuck(tmp_path, shards, monkeyp
     assert saved_in(tmp_path) == [1]
 
 
+@pytest.mark.long
 def test_checkpoints_by_elapsed_time_do_not_push_out_the_others(tmp_path, shards):
     config = config_of(tmp_path, shards, steps=7, every=4, every_minutes=1e-9)
     run(replace(config, saving=replace(config.saving, asynchronous=False, keep=2)))
@@ -190,6 +193,7 @@ def test_a_run_whose_checkpoints_keep_failing_stops(tmp_path, shards, monkeypatc
     assert caplog.text.count("training continues") == 2
 
 
+@pytest.mark.long
 def test_a_failed_background_save_is_reported_before_the_next_is_due(tmp_path, shards, monkeypatch, caplog):
     write, said_before_the_next = Checkpointer._write_files, []
 
@@ -234,6 +238,7 @@ def spoil_steps(monkeypatch, factors):
     monkeypatch.setattr(DiffusionLoss, "__call__", lambda *given, **named: loss(*given, **named) * now["factor"])
 
 
+@pytest.mark.long
 def test_bad_updates_are_skipped_and_recorded_alike_by_a_resumed_run(tmp_path, shards, monkeypatch):
     spoil_steps(monkeypatch, {2: float("nan"), 4: 1e4})
     monkeypatch.setattr(bad_updates, "_FEWEST", 2)
@@ -293,6 +298,7 @@ def files_of(folder):
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("ranks")
 def test_two_ranks_outlive_a_bad_read_a_kill_and_a_frozen_rank_that_wakes(tmp_path, shards, undisturbed, monkeypatch):
     monkeypatch.setattr(training_runs, "train", train_with_faults)

@@ -20,6 +20,7 @@ from model.training.step.optimizers import Ema, ExactAdamW, Muon
 from tests.model.training.training_configs import EVERY_KIND, small_run
 
 
+@pytest.mark.long
 def test_accumulated_micro_batches_give_the_result_of_the_large_batch(tmp_path: Path, shards: Path) -> None:
     results = []
     for micro in (1, 2):

@@ -73,6 +73,7 @@ def holds(root):
     return [hold.version for hold in Versions(Storage(root), "default").holds()]
 
 
+@pytest.mark.long
 def test_a_run_stays_on_its_version_also_in_a_moved_dataset_until_it_is_updated(root, tmp_path, caplog):
     output = tmp_path / "run"
     run(config_of(root, tmp_path / "calm", 3))
@@ -131,6 +132,7 @@ def test_a_stage_names_no_data_that_only_a_later_stage_reads(root, tmp_path):
     assert named == [[own], [f"best@{later}", own]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("column", [None, "source_id"])
 def test_an_update_that_would_train_on_held_out_videos_is_refused(root, tmp_path, column):
     split = {"validation_split": SPLIT["validation_split"] | {"split_by": column}}
@@ -142,6 +144,7 @@ def test_an_update_that_would_train_on_held_out_videos_is_refused(root, tmp_path
     assert holds(root) == [version]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_subset", [pytest.param(False, marks=pytest.mark.long), True])
 def test_a_running_trainer_continues_without_removed_clips(root, tmp_path, monkeypatch, caplog, is_subset):
     decide(str(root), BEST, "best")

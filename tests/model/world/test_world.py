@@ -99,6 +99,7 @@ def test_the_mini_network_hears_the_prompt_without_its_transformer():
     assert (one - other).abs().max() > 1e-4
 
 
+@pytest.mark.long
 def test_the_judge_credits_an_untrained_model_with_nothing_and_knows_a_copy(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     clips = [(f"clip{n}", encode(shot(each, n)), {}, each.caption) for n, each in enumerate([RED, RED, SEEN[0]])]

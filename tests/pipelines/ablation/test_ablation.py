@@ -178,6 +178,7 @@ def told(dataset: Path, gains: dict[str, float], batch: int = 2) -> Callable[[st
     return start
 
 
+@pytest.mark.long
 def test_the_threshold_that_helps_is_saved_as_a_decision_and_no_other(
     dataset: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, here: None
 ) -> None:

@@ -215,6 +215,7 @@ def in_shards(folder):
     return {name[:-4] for path in folder.glob("*.tar") for name in tarfile.TarFile(path).getnames() if ".mp4" in name}
 
 
+@pytest.mark.long
 def test_shards_and_trainer_folders_are_written_per_split(tmp_path):
     out = topic_dataset(tmp_path / "out")
     folder = out / "shards/default"
@@ -275,6 +276,7 @@ def test_hugging_face_reads_the_card_and_its_splits_and_the_card_follows_a_remov
     assert "# set" in (path.parent / "README.clipmill.md").read_text()
 
 
+@pytest.mark.long
 def test_the_trainer_trains_on_one_split_and_validates_on_the_other(topics):
     from model.data.overlap import on_validation_side
     from model.data.selection import select

@@ -87,6 +87,7 @@ def assert_same_both_ways(root: Path, work: Callable[[Path], object]) -> None:
     assert not (root / "cache").exists()
 
 
+@pytest.mark.long
 @settings(max_examples=4, deadline=None, derandomize=True)
 @given(
     seed=st.integers(0, 1000),
@@ -109,6 +110,7 @@ def remove_a_video(root: Path) -> None:
         remove_videos(root, ["/films/film 4.mp4"], False, lambda _: True, lambda _: None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_outdated", [pytest.param(False, marks=pytest.mark.long), True])
 def test_corrections_choices_and_removals_give_the_same_in_parts(tmp_path: Path, is_outdated: bool) -> None:
     ids = awkward_dataset(tmp_path / "whole", 3, media=True)

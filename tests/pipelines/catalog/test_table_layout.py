@@ -63,6 +63,7 @@ def test_a_table_of_one_long_file_is_divided_and_stays_so_while_it_grows():
         assert (len(table), sum(table[name] != before[name] for name in table)) == (8, 1)
 
 
+@pytest.mark.long
 def test_many_small_additions_leave_few_files_and_the_full_ones_alone():
     con, random, layout = spilling(), np.random.default_rng(0), Layout(1000, 8)
     table = first = added(con, {}, videos(random, 100, 100), layout)

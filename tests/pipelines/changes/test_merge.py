@@ -203,6 +203,7 @@ def test_merging_again_after_the_parts_grew_gives_the_grown_job(contents: list[b
     assert outcome(tmp_path / "all") == outcome(tmp_path / "one")
 
 
+@pytest.mark.long
 def test_corrections_carry_over_with_their_scores_and_never_overlap(root: Path) -> None:
     early, late = (clip.clip_id for clip in twice(root))
     first, second = (clipmill.open(root / f"part-{number}") for number in range(2))
@@ -294,6 +295,7 @@ def test_a_number_of_validation_videos_is_counted_anew_until_the_rule_is_changed
     assert split_after(parts) == split_after(parts) == chosen
 
 
+@pytest.mark.long
 def test_remove_reaches_every_part_and_can_be_killed(root: Path) -> None:
     doomed = twice(root)
     ends = [clip.read_bytes()[-2000:] for clip in doomed]

@@ -101,6 +101,7 @@ def refuse_links(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "link", link)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("where", ["one disk", "partitions", "two disks", "s3"])
 def test_a_merged_dataset_outlasts_its_parts(parts, tmp_path, where, monkeypatch, request):
     expected, inodes = clip_bytes(parts[0]) | clip_bytes(parts[1]), set()
@@ -209,6 +210,7 @@ def test_labels_of_a_retrained_camera_network_merge_with_a_warning(parts: tuple[
     assert "from an earlier version" in warning
 
 
+@pytest.mark.long
 def test_scores_of_different_models_are_not_mixed_silently(parts: tuple[Dataset, Dataset], tmp_path: Path) -> None:
     a, b = parts
     rescore(a, "old")

@@ -205,6 +205,7 @@ def kept_videos(root, decision="default"):
     return {Path(clip.source_uri).stem for clip in clipmill.open(root, decision)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rules", [{"copies": {"keep": "best"}}, {"near_duplicate": {"max": 0.95}}], ids=str)
 def test_a_dropped_copy_of_the_footage_stays_dropped(with_a_copy, tmp_path, rules):
     out = shutil.copytree(with_a_copy, tmp_path / "out")
@@ -221,6 +222,7 @@ def test_a_dropped_copy_of_the_footage_stays_dropped(with_a_copy, tmp_path, rule
         assert kept_videos(dataset, name) == {"a"}
 
 
+@pytest.mark.long
 def test_a_kept_copy_of_the_footage_fails_the_takedown_until_it_is_removed(with_a_copy, tmp_path):
     out = shutil.copytree(with_a_copy, tmp_path / "out")
     decide(Dataset(out), {"copies": {"keep": "best"}}, "default")
@@ -318,6 +320,7 @@ def test_curate_finishes_an_interrupted_removal(original, out):
     assert files_with(out, needles) == {"removed.jsonl"}
 
 
+@pytest.mark.long
 def test_prune_frees_the_media_of_dropped_clips_and_keeps_their_scores(original, out):
     columns = ["clip_id", "motion_coarse", "bits_per_pixel"]
     clips = clipmill.open(out)
@@ -354,6 +357,7 @@ def test_prune_on_a_full_disk_goes_file_by_file_and_spares_undecided_clips(origi
     assert_whole(out)
 
 
+@pytest.mark.long
 def test_the_search_index_and_damaged_shards_are_cleared(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.chdir(tmp_path)

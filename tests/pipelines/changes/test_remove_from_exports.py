@@ -259,6 +259,7 @@ def test_a_plan_from_before_a_takedown_is_not_written(root, video, ids, tmp_path
     assert exported(tmp_path / "set") == {clip.clip_id for clip in clipmill.open(root)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("asked", ["part", "merged"])
 def test_an_export_of_a_related_dataset_fails_the_takedown_until_it_is_cleared(root, video, ids, asked, monkeypatch):
     monkeypatch.setattr("pipelines.trainers.takedown._WAIT_S", 0.0)

@@ -213,6 +213,7 @@ def test_exports_have_the_frames_that_any_sequence_of_corrections_and_undos_leav
     run_state_machine_as_test(Corrections, settings=few)
 
 
+@pytest.mark.long
 def test_audio_stays_in_sync_through_joins_and_a_trim(out, clips, ids):
     clips.join_clips(ids[0], ids[1])
     clips.join_clips(ids[0], ids[2])
@@ -273,6 +274,7 @@ def test_a_manual_crop_overrides_crop_loss(clips, ids):
     assert [clip.frames().shape for clip in kept] == [(20, HEIGHT, 32, 3)]
 
 
+@pytest.mark.long
 def test_score_measures_only_what_a_correction_made_stale_on_the_delivered_frames(made, out, clips, ids, here):
     first = clipmill.scorer(name="first", timeout_s=None)(lambda frames: numbers_of(frames)[0] + frames.shape[2] / 1000)
     clipmill.score(out, scorers=[first])
@@ -335,6 +337,7 @@ def test_an_export_finishes_a_correction_that_was_interrupted(out, clips, ids, m
     assert len(exported(out)) == 4
 
 
+@pytest.mark.long
 def test_an_undo_never_exports_a_frame_twice(clips, ids):
     second = clips.split_clip(ids[0], 1)[1].clip_id
     clips.trim_clip(second, start=1.5)
@@ -371,6 +374,7 @@ def test_a_wrong_correction_is_explained_and_changes_nothing(out, ids, arguments
     assert not (out / "edits").exists()
 
 
+@pytest.mark.long
 def test_a_transcript_has_the_words_of_the_corrected_range_before_it_is_scored_again(out, ids):
     table = pq.read_table(out / "clips/part-00000.parquet")
     rows = table.to_pylist()
@@ -414,6 +418,7 @@ def test_a_join_names_the_choices_that_meet_and_a_drop_wins(out, clips, ids):
     assert "default: dropped" in said
 
 
+@pytest.mark.long
 def test_a_correction_that_unites_dropped_frames_with_others_says_so(out, clips, ids):
     _, second = clips.split_clip(ids[0], 1)
     clips.where(f"clip_id={second.clip_id}").drop()

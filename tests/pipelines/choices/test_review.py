@@ -153,6 +153,7 @@ def test_the_queue_starts_at_the_threshold_rotates_through_the_videos_and_resume
     assert not queue_of(clips).next(20), "watching a clip cannot tell that its duration is wrong"
 
 
+@pytest.mark.long
 def test_an_audit_reaches_the_report_and_the_card_and_says_when_it_is_outdated(out, clips):
     audit = Audit(clips.catalog.edits, "default")
     audit.draw(4)

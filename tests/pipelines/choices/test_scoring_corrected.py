@@ -11,6 +11,7 @@ from tests.media import Shot, make_film
 from tests.pipelines.job.in_process import in_process
 
 
+@pytest.mark.long
 def test_the_parts_of_a_screen_recording_get_neither_its_button_nor_its_end_back(tmp_path, monkeypatch):
     write_recording(tmp_path / "a.mp4")
     with in_process():
@@ -25,6 +26,7 @@ def test_the_parts_of_a_screen_recording_get_neither_its_button_nor_its_end_back
     assert last["clean_right"] < 467 / 512
 
 
+@pytest.mark.long
 def test_filters_judge_the_frames_that_a_correction_leaves(tmp_path):
     moving, video, out = tmp_path / "moving.mp4", tmp_path / "a.mp4", tmp_path / "out"
     make_film(moving, [Shot("bikes.2", 50)], size=(320, 136))

@@ -76,6 +76,7 @@ def test_word_times_fit_a_spreadsheet():
     ]
 
 
+@pytest.mark.long
 def test_an_edit_follows_split_join_and_trim(tmp_path):
     spec = {"preset": "none", "scores": {"text": "off", "motion": "off"}, "shards": {"write": False}}
     with in_process():

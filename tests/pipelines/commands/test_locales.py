@@ -37,6 +37,7 @@ def test_any_way_of_printing_survives_a_narrow_encoding(encoding):
     assert lines[0] == lines[2] == rb"1 234-\u732b"
 
 
+@pytest.mark.long
 def test_a_job_under_an_ascii_locale_reads_names_and_captions_as_any_other(tmp_path):
     video = tmp_path / "café.mp4"
     video.write_bytes(mp4((200, 30, 30), frames=30))

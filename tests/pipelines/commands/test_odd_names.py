@@ -22,6 +22,7 @@ def run(*arguments):
     return result.output
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("without_reports")
 def test_commands_take_nothing_from_a_neighbour_that_the_name_would_match(tmp_path):
     own, other = tmp_path / NAME, tmp_path / MATCHED

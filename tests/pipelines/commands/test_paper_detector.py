@@ -12,6 +12,7 @@ from pipelines.spec import SpecError, parse_spec
 from tests.media import small_bikes
 
 
+@pytest.mark.long
 def test_the_report_counts_the_cuts_of_each_pass(tmp_path: Path) -> None:
     arguments = [str(small_bikes()), "-o", str(tmp_path), "--detector", "paper", "--set", "scores.text=off"]
     result = CliRunner().invoke(command, [*arguments, "--set", "cuts.thresholds=[255, 18, 16]"])

@@ -157,6 +157,7 @@ def test_the_service_keeps_its_jobs_on_an_object_store(bucket: str, monkeypatch:
     assert [spec.output for spec in ray.specs] == [f"{bucket}/datasets/first"]
 
 
+@pytest.mark.long
 def test_a_job_on_ray_writes_to_the_store_what_a_local_job_writes_to_disk(bucket: str, tmp_path: Path) -> None:
     """On a Ray of its own: the workers of the shared one have another endpoint."""
     command = [sys.executable, "-m", "pipelines.commands.main", "curate", f"{bucket}/job.yaml", "-o", f"{bucket}/out"]

@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 import duckdb
+import pytest
 from playwright.sync_api import Page, expect
 
 from curation.rules import presets
@@ -31,6 +32,7 @@ def test_a_card_has_clips_on_both_sides_and_leads_to_its_slider(page: Page, serv
     expect(page.get_by_label("text_area at most")).to_have_value("0.07")
 
 
+@pytest.mark.long
 def test_a_filter_without_a_threshold_has_a_card_with_clips_that_it_drops(page: Page, server: str) -> None:
     rules = {"text_area": {"max": 0.07}, "camera": {"not_in": ["static"]}}
     page.goto(f"{server}/d/films/statistics?rules={json.dumps(rules)}")
@@ -43,6 +45,7 @@ def test_a_filter_without_a_threshold_has_a_card_with_clips_that_it_drops(page: 
     assert page.evaluate("document.documentElement.scrollHeight") < 3000
 
 
+@pytest.mark.long
 def test_a_filter_has_its_colour_in_every_decision(page: Page, server: str) -> None:
     def color() -> str:
         swatch = page.locator("[data-test=filters] tr", has_text="Too little motion").locator(".swatch")
@@ -86,11 +89,13 @@ def test_a_clip_beside_a_threshold_shows_the_value_that_is_compared() -> None:
     assert shown == ["1", "3", "6", "6"]
 
 
+@pytest.mark.long
 def test_the_card_of_a_format_leads_to_a_slider(page: Page, server: str) -> None:
     page.goto(f"{server}/d/films?filter=duration_s")
     expect(page.locator(".card[aria-label='duration_s']")).to_be_in_viewport()
 
 
+@pytest.mark.long
 def test_every_page_says_that_a_decision_is_behind_and_applies_it_again(page: Page, server: str, others: Path) -> None:
     said = "The decision default is outdated. It was saved when the dataset had 6 clips; now it has 12."
     for path in ("browse", "export", "balance", "errors", "statistics"):

@@ -23,6 +23,7 @@ def ids(out, topic):
     return [clip.clip_id for clip in clipmill.open(out).where(f"caption~{topic}")]
 
 
+@pytest.mark.long
 def test_a_search_becomes_a_concept_that_learns_from_answers_and_then_a_filter(laptop, address, out):
     cars, bees = ids(out, "cars"), ids(out, "bees")
     laptop.goto(f"{address}/d/{out.name}/browse?like={cars[0]}")

@@ -104,6 +104,7 @@ def test_the_frames_on_screen_become_the_first_and_the_last_exported_one(page: P
     assert exports(out) == [(0, 19), (20, 39), (40, 59)]
 
 
+@pytest.mark.long
 def test_clips_are_split_and_joined_and_each_step_is_undone(page: Page, out: Path) -> None:
     page.keyboard.type("[>s")
     expect(page.locator(".tile .origin span")).to_have_text(
@@ -127,6 +128,7 @@ def test_clips_are_split_and_joined_and_each_step_is_undone(page: Page, out: Pat
     assert exports(out) == [(0, 19), (20, 39), (40, 59)]
 
 
+@pytest.mark.long
 def test_a_rectangle_is_drawn_moved_and_resized(page: Page, out: Path) -> None:
     clip_id = page.locator(".tile.open").get_attribute("data-clip")
     page.keyboard.press("c")
@@ -274,6 +276,7 @@ def test_only_kept_clips_are_captioned_and_corrected_ones_are_scored_again(page:
     expect(page.locator(".offer:visible")).to_have_count(0)
 
 
+@pytest.mark.long
 def test_a_scoring_job_that_fails_says_why(page: Page, out: Path) -> None:
     page.keyboard.type("[..i")
     (out / "job.yaml").write_text((out / "job.yaml").read_text() + "colour: red\n")

@@ -50,6 +50,7 @@ def press(page: Page, keys: str) -> None:
         page.keyboard.press(key)
 
 
+@pytest.mark.long
 def test_text_typed_after_a_click_beside_the_box_is_no_shortcut(page: Page, out: Path) -> None:
     page.locator(".frame").first.click()
     page.locator(".controls .keys").click()
@@ -76,6 +77,7 @@ def test_typing_runs_ahead_of_a_page_of_clips_that_is_not_loaded(page: Page, out
     assert chosen(out) == {PAGE + 2: "drop", PAGE + 3: "keep"}
 
 
+@pytest.mark.long
 def test_choices_tags_replacements_and_undo_keep_their_order_and_their_clips(page: Page, out: Path) -> None:
     network = Network(page)
     network.delay()

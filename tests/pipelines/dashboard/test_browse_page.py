@@ -166,6 +166,7 @@ def test_sort_offers_a_dozen_orders_and_searches_the_other_columns(tab: Callable
     expect(page.get_by_label("Sort by")).to_have_value("thumbnail_offset")
 
 
+@pytest.mark.long
 def test_sources_match_by_a_part_of_their_name_and_sort_by_it(tab: Callable[..., Page], copy: Path) -> None:
     names = ["/z/Take 10.mp4", "/take/b-roll.mp4", "zip://take 9.mov::/z/all.zip", "/a/Zoo.mp4"]
     renamed = {f"/films/film {i}.mp4": name for i, name in enumerate(names)}
@@ -187,6 +188,7 @@ def test_sources_match_by_a_part_of_their_name_and_sort_by_it(tab: Callable[...,
     expect(tab("source=zebra").locator("#empty")).to_contain_text("no video has 'zebra' in its name")
 
 
+@pytest.mark.long
 def test_a_source_shows_its_timeline(tab: Callable[..., Page], copy: Path) -> None:
     page = tab()
     page.locator(".tile .origin a").nth(1).click()
@@ -203,6 +205,7 @@ def test_a_source_shows_its_timeline(tab: Callable[..., Page], copy: Path) -> No
     expect(page.locator(".tile.open")).to_have_attribute("data-clip", wanted[4])
 
 
+@pytest.mark.long
 def test_many_clips_are_kept_dropped_and_tagged_and_each_step_is_undone(tab: Callable[..., Page], copy: Path) -> None:
     page, order = tab(), ids(copy)
     page.locator(".check").nth(1).click()
@@ -229,6 +232,7 @@ def test_many_clips_are_kept_dropped_and_tagged_and_each_step_is_undone(tab: Cal
     assert manual(copy) == {"keep": {*order[1:5], order[8]}, "drop": set(order[6:8])}
 
 
+@pytest.mark.long
 def test_choices_under_unsaved_rules_go_into_the_link(tab: Callable[..., Page], copy: Path) -> None:
     page = tab('rules={"height":{"min":1}}')
     page.keyboard.type("dd")  # the first only shows which clip is meant
@@ -266,6 +270,7 @@ def test_captions_are_edited_with_the_keyboard_and_replaced_in_a_selection(
     expect(page.locator(".caption").nth(1)).to_have_text("A cat number 1. Grey.")
 
 
+@pytest.mark.long
 def test_after_type_captions_a_click_on_a_clip_leads_to_its_caption(tab: Callable[..., Page], copy: Path) -> None:
     page, order = tab("captioning=1"), ids(copy)
     page.locator(".tile").nth(1).click()
@@ -317,6 +322,7 @@ def test_two_tabs_lose_no_edit(tab: Callable[..., Page], copy: Path) -> None:
     assert manual(copy) == {"drop": set(order[5:7])}
 
 
+@pytest.mark.long
 def test_select_all_on_a_dataset_that_has_changed_does_nothing(tab: Callable[..., Page], copy: Path) -> None:
     page = tab("where=motion.coarse>0.5")
     page.keyboard.press("Control+a")
@@ -326,6 +332,7 @@ def test_select_all_on_a_dataset_that_has_changed_does_nothing(tab: Callable[...
     assert manual(copy) == {}
 
 
+@pytest.mark.long
 def test_a_running_job_does_not_reset_the_grid(tab: Callable[..., Page], copy: Path) -> None:
     live = (copy / "sources/part-00000.parquet").rename(copy / "sources/part-live-1.parquet")
     later = (copy / "clips/part-00001.parquet").rename(copy / "later.parquet")
@@ -364,6 +371,7 @@ def test_a_read_only_token_changes_nothing(tab: Callable[..., Page], site: Site,
     assert files() == before
 
 
+@pytest.mark.long
 def test_decide_shows_clips_without_scrolling_and_leads_to_browse(page: Page, server: str) -> None:
     page.set_viewport_size({"width": 1366, "height": 650})  # a laptop's screen without the browser's bars
     opened(page, server, "?decision=strict&show=near:motion.coarse")

@@ -71,6 +71,7 @@ def test_dragging_a_threshold_changes_the_counts_to_what_duckdb_says(page: Page,
     assert field == f"{dragged:g}"
 
 
+@pytest.mark.long
 def test_a_handle_stays_where_it_was_let_go_while_earlier_moves_are_answered(window, server) -> None:
     """A busy server answers the first moves of a drag when the handle is far beyond them."""
     late, is_late = [], False
@@ -186,6 +187,7 @@ def test_a_decision_is_saved_and_is_there_after_a_reload(page: Page, server: str
     assert index["clips"] == saved["clips"]["kept"]
 
 
+@pytest.mark.long
 def test_the_report_follows_a_saved_decision_and_shards_warns_until_then(page: Page, server: str, root: Path) -> None:
     decide(str(root), {"motion.coarse": {"drop_lowest": "50%"}}, "reported")
     write_report(str(root), "reported")
@@ -351,6 +353,7 @@ def test_a_decision_on_scores_that_are_others_now_is_said_to_be(page: Page, serv
     expect(page.get_by_text("The scores have changed since it was saved")).to_be_visible()
 
 
+@pytest.mark.long
 def test_copies_are_dropped_and_saving_keeps_a_choice_made_elsewhere(page: Page, server: str, others: Path) -> None:
     page.goto(f"{server}/d/copied")
     kept, clips = page.locator('[data-test="kept-clips"]'), clipmill.open(others / "copied")

@@ -67,6 +67,7 @@ def test_similar_clips_are_found_from_an_open_one(page: Page, server: str) -> No
     expect(page.locator(".tile").first).to_have_attribute("data-clip", clip_id)
 
 
+@pytest.mark.long
 def test_an_image_is_chosen_dropped_or_pasted(page: Page, server: str, picture: Path) -> None:
     buffer = io.BytesIO()
     Image.new("RGB", (64, 48), "red").save(buffer, "PNG")

@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 import pyarrow.parquet as pq
+import pytest
 from playwright.sync_api import Page, expect
 
 from pipelines.catalog.dataset import Dataset
@@ -39,6 +40,7 @@ def test_hovering_over_a_clip_plays_it_out_of_the_media_tar(page: Page, server: 
     page.wait_for_function("() => document.querySelector('.choosing a.clip video').paused")
 
 
+@pytest.mark.long
 def test_a_clips_own_page_says_why_and_from_where(page: Page, server: str) -> None:
     opened(page, server, "?decision=default&show=reason:text_area%20above")
     page.locator(".choosing a.clip").first.click()
@@ -95,6 +97,7 @@ def test_errors_are_grouped_and_hostile_text_stays_text(page: Page, server: str)
     assert page.title() == "Clipmill"
 
 
+@pytest.mark.long
 def test_a_job_is_watched_as_it_writes(page: Page, server: str, root: Path) -> None:
     page.goto(f"{server}/d/films/live")
     expect(page.locator(".facts.four")).to_contain_text("finished", timeout=WAIT_MS)
@@ -143,6 +146,7 @@ def test_the_statistics_page_says_what_the_report_says(page: Page, server: str, 
     assert after == [f"{before} sources before, {after} after" for before, after in counted]
 
 
+@pytest.mark.long
 def test_every_page_fits_the_screen_and_gets_the_thresholds_that_nobody_has_saved(
     page: Page, server: str, root: Path
 ) -> None:

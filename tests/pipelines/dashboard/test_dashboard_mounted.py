@@ -53,6 +53,7 @@ def service(root: Path, tmp_path: Path) -> Iterator[tuple[str, Path]]:
         process.wait()
 
 
+@pytest.mark.long
 def test_a_service_mounts_it_under_a_path_and_says_which_datasets_there_are(
     window: BrowserContext, service: tuple[str, Path], root: Path
 ) -> None:

@@ -28,6 +28,7 @@ def shape_of(image: bytes) -> float:
     return width / height
 
 
+@pytest.mark.long
 def test_browse_shows_and_plays_the_delivered_clip(page: Page, server: str, others: Path) -> None:
     clip = clipmill.open(others / "flawed").filter(CROP)[0]
     rules = urlencode({"rules": write_rules(parse_rules(CROP))})

@@ -72,6 +72,7 @@ def wait_until_it_plays(page: Page, selector: str) -> None:
     page.wait_for_function(HAS_PLAYED, arg=page.locator(selector).first.element_handle())
 
 
+@pytest.mark.long
 def test_every_codec_plays_under_the_pointer_in_browse(tab: Page, link: str) -> None:
     tab.goto(f"{link}/browse")
     expect(tab.locator(".tile")).to_have_count(len(VIDEOS))
@@ -91,6 +92,7 @@ def test_the_editor_and_the_page_of_a_clip_play_what_chromium_cannot(
     wait_until_it_plays(tab, "video[aria-label='The clip']")
 
 
+@pytest.mark.long
 def test_review_and_the_examples_of_decide_play_too(tab: Page, link: str) -> None:
     tab.goto(f"{link}/review")
     tab.locator(".tile video").first.wait_for()

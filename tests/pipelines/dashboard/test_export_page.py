@@ -173,6 +173,7 @@ def test_fixes_and_drops_change_the_export_and_the_command_writes_the_same(page:
     assert contents(tmp_path / "again") == written
 
 
+@pytest.mark.long
 def test_another_browser_shows_and_downloads_what_was_written(page: Page, one_browser: Browser, dataset: Path) -> None:
     page.get_by_role("textbox", name="Trigger word").fill("ohwx")
     choose_small_pieces(page)
@@ -235,6 +236,7 @@ def written(http: TestClient, **choices: Any) -> dict[str, Any]:
     return status
 
 
+@pytest.mark.long
 def test_a_caption_that_was_edited_in_the_folder_is_the_one_shown(http: TestClient, dataset: Path) -> None:
     assert not written(http, frames="81")["failed"]
     folder = dataset / "exports/default/musubi-tuner-wan"
@@ -304,6 +306,7 @@ def choose_small_pieces(page: Page) -> None:
     expect(page.locator("#write")).to_be_enabled()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", ["drop", "trigger"])
 def test_what_changes_during_the_writing_is_not_downloaded(page: Page, monkeypatch, change: str) -> None:
     def held_up(*arguments):
@@ -330,6 +333,7 @@ def test_what_changes_during_the_writing_is_not_downloaded(page: Page, monkeypat
     assert downloaded(page) == shown_captions(page) != before
 
 
+@pytest.mark.long
 def test_a_change_in_another_tab_stops_the_download(page: Page, dataset: Path) -> None:
     choose_small_pieces(page)
     write(page)
@@ -342,6 +346,7 @@ def test_a_change_in_another_tab_stops_the_download(page: Page, dataset: Path) -
     expect(page.locator("#stale")).to_contain_text("clips were edited since")
 
 
+@pytest.mark.long
 def test_each_split_has_its_own_folder_and_download(page: Page, dataset: Path) -> None:
     clips = clipmill.open(dataset)
     clips.set_captions({clip.clip_id: "a pattern" for clip in clips})

@@ -58,6 +58,7 @@ def colors(page, selector: str) -> list[str]:
     return page.locator(selector).evaluate_all("all => all.map(each => getComputedStyle(each).backgroundColor)")
 
 
+@pytest.mark.long
 def test_every_place_shows_the_same_filters(page, server, root, decided, tmp_path):
     wanted = expected(root)
     rules = [each for each in wanted if "not scored" not in each[0]]

@@ -13,6 +13,7 @@ from tests.pipelines.dashboard.pages import kept_clips, opened, unfold
 RULES = {"height": {"min": 1}, "text_area": {"max": 0.07}, "motion.coarse": {"drop_lowest": "75%"}}
 
 
+@pytest.mark.long
 def test_it_opens_with_the_reasons_their_clips_and_the_next_step(page: Page, server: str, root: Path) -> None:
     page.set_viewport_size({"width": 1366, "height": 768})
     opened(page, server, f"?rules={json.dumps(RULES)}")
@@ -34,6 +35,7 @@ def test_it_opens_with_the_reasons_their_clips_and_the_next_step(page: Page, ser
     expect(page.locator(".tile")).to_have_count(len(with_text))
 
 
+@pytest.mark.long
 def test_the_next_step_saves_the_filters_and_leads_to_the_export(page: Page, server: str, root: Path) -> None:
     opened(page, server, f"?rules={json.dumps(RULES)}")
     kept = kept_clips(page)
@@ -51,6 +53,7 @@ def test_the_next_step_saves_the_filters_and_leads_to_the_export(page: Page, ser
             path.unlink()
 
 
+@pytest.mark.long
 def test_a_threshold_outside_the_data_is_drawn_and_dragged_at_its_value(page: Page, server: str) -> None:
     opened(page, server, '?rules={"text_area":{"max":4}}')
     unfold(page)
@@ -71,6 +74,7 @@ def test_a_threshold_outside_the_data_is_drawn_and_dragged_at_its_value(page: Pa
     assert card.locator(".threshold").evaluate(left) == pytest.approx(at / 2, abs=3)
 
 
+@pytest.mark.long
 def test_pages_say_that_the_job_is_running_has_stopped_or_has_finished(page: Page, server: str, root: Path) -> None:
     job = {"stage": "curating", "sources": 12, "sources_done": 5, "failed": 0, "clips": 22, "waiting": 7, "next": []}
     job |= {"video_s": 90.0, "elapsed_s": 30.0, "left_s": 40.0, "written": time.time() + 3600}

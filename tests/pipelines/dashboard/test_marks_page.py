@@ -1,8 +1,10 @@
 """The Marks page shows a recurring logo once, and a person dismisses or confirms it for all its videos."""
 
+import pytest
 from playwright.sync_api import expect
 
 
+@pytest.mark.long
 def test_a_mark_is_shown_with_its_videos_and_dismissed_and_confirmed(page, server):
     page.goto(f"{server}/d/single/marks")
     expect(page.get_by_text("No mark recurs")).to_be_visible()

@@ -35,6 +35,7 @@ def draw_box(page):
     expect(page.locator("#box-dialog")).to_be_visible()
 
 
+@pytest.mark.long
 def test_four_actions_take_a_logo_out_of_thirty_clips(laptop, address, out):
     laptop.goto(f"{address}/d/{out.name}/browse")
     laptop.locator(".tile .frame").first.click()
@@ -61,6 +62,7 @@ def test_one_undo_takes_back_the_offered_box_and_restores_the_keep(laptop, addre
     assert undo.undoes == box.number
 
 
+@pytest.mark.long
 def test_the_queue_saves_answers_offers_the_video_and_resumes(laptop, address, out):
     laptop.goto(f"{address}/d/{out.name}/review")
     first, lines = on_screen(laptop), laptop.locator("#review-lines")

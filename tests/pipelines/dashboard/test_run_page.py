@@ -76,6 +76,7 @@ def wait_until_playing(page, selector: str) -> None:
     page.wait_for_function(f"() => ({PLAYS})([...document.querySelectorAll('{selector}')])")
 
 
+@pytest.mark.long
 def test_a_click_near_a_spike_plays_its_clips_and_leads_to_them_in_browse(laptop, address, folder, run):
     add_steps(run / "01-a", range(1, 4001), spikes=[2003])
     add_attempt(run, "running")
@@ -104,6 +105,7 @@ def test_a_click_near_a_spike_plays_its_clips_and_leads_to_them_in_browse(laptop
     expect(laptop.locator("#inspector video").first).to_have_attribute("src", re.compile(second))
 
 
+@pytest.mark.long
 def test_the_page_follows_a_run_and_lays_another_over_it(laptop, address, folder, run):
     add_steps(run / "01-a", range(1, 101))
     add_attempt(run, "failed", f"rank 3 failed: {ATTACK}", reached=70, saved=50)

@@ -69,6 +69,7 @@ def state(root: Path) -> tuple[str, str]:
     return row.state, row.why
 
 
+@pytest.mark.long
 def test_shards_are_written_kept_and_released(laptop, address, out, run):
     versions = Versions(Dataset(out).storage, "default")
     laptop.goto(f"{address}/d/{out.name}/shards")
@@ -106,6 +107,7 @@ def test_shards_are_written_kept_and_released(laptop, address, out, run):
     assert versions.hold_names() == ["run-1"]
 
 
+@pytest.mark.long
 def test_the_validation_split_is_shown_and_stale_scores_get_a_button(laptop, address, out, monkeypatch):
     monkeypatch.setattr("pipelines.export.shards._plans.stale_words", lambda _, *rest: stale_words(1, *rest))
     laptop.goto(f"{address}/d/{out.name}/shards")
@@ -133,6 +135,7 @@ def test_header_crops_are_chosen_for_a_decision_that_crops(laptop, address, out)
     assert json.loads((out / "shards/default/format.json").read_text())["all_sides"]
 
 
+@pytest.mark.long
 def test_no_download_names_a_folder_once_earlier_shards_are_renewed(laptop, address, out):
     record_keys(Dataset(out).storage, "default", Keys(has_whole_paths=True))
     export(str(out), "default")
@@ -155,6 +158,7 @@ def test_shards_are_not_written_beside_the_datasets_job(out, monkeypatch):
     assert state(out)[0] == "not written"
 
 
+@pytest.mark.long
 def test_an_export_is_behind_whatever_has_changed_in_its_decision(out):
     first, second, *_ = clipmill.open(out)
     decide(str(out), {"clip_id": {"not_matches": [first.clip_id]}}, "default")
@@ -200,6 +204,7 @@ def test_shards_are_current_after_a_takedown_and_unsaved_filters_are_pointed_out
     expect(laptop.get_by_role("alert")).to_contain_text("not saved")
 
 
+@pytest.mark.long
 def test_a_trim_is_named_as_the_cause_and_its_note_lists_no_columns(laptop, address, folder):
     root = long_dataset(folder / "trimmed")
     export(str(root), "default")

@@ -61,6 +61,7 @@ def test_the_dialog_says_what_goes_and_what_remains_and_asks_once(one_browser: B
     assert videos_of(dataset) == before - {clip.source_id}
 
 
+@pytest.mark.long
 def test_an_incomplete_takedown_says_why_and_can_be_tried_again(one_browser: Browser, dataset: Path) -> None:
     clip, folder = next(iter(clipmill.open(dataset))), dataset.with_name("set")
     decide(str(dataset), {}, "default")

@@ -20,6 +20,7 @@ def test_the_labels_of_close_thresholds_can_be_read(page: Page, server: str, low
     assert plot["x"] <= label["x"] <= plot["x"] + plot["width"] - label["width"]
 
 
+@pytest.mark.long
 def test_a_whole_percentage_has_no_decimals_whatever_the_field_held_before(page: Page, server: str) -> None:
     opened(page, server, '?rules={"motion.coarse":{"drop_lowest":"12.5%"}}')
     expect(page.get_by_label("motion.coarse lowest %")).to_have_value("12.5")
@@ -28,6 +29,7 @@ def test_a_whole_percentage_has_no_decimals_whatever_the_field_held_before(page:
     expect(page.get_by_label("motion.coarse lowest %")).to_have_value("50")
 
 
+@pytest.mark.long
 def test_manual_choices_are_not_called_a_rule_and_an_open_page_follows_a_takedown(
     page: Page, server: str, others: Path
 ) -> None:
@@ -47,6 +49,7 @@ def test_manual_choices_are_not_called_a_rule_and_an_open_page_follows_a_takedow
     assert Path(gone).name not in page.content()
 
 
+@pytest.mark.long
 def test_saving_over_a_decision_says_what_will_be_kept_and_makes_no_tier(page: Page, server: str, others: Path) -> None:
     clips = clipmill.open(others / "replaced")
     clips.decide({"height": {"min": 1}, "width": {"min": 2}}, "clean")

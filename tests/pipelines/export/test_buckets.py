@@ -84,6 +84,7 @@ def test_similar_clips_share_a_bucket_and_none_is_left_out(root, options):
     assert "## Sizes, lengths and rates" in (root / "shards/default/README.md").read_text()
 
 
+@pytest.mark.long
 def test_buckets_stay_through_additions_corrections_and_takedowns(root):
     clips = clipmill.open(root)
     first, *_, portrait, last = ids = ids_of(clips)

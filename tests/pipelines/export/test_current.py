@@ -80,6 +80,7 @@ def command(*arguments):
     return CliRunner().invoke(main, list(map(str, arguments)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", AFFECTING)
 def test_a_change_is_noticed_and_an_update_gives_what_an_export_would(root, tmp_path, kind):
     assert not by_record(root)
@@ -119,6 +120,7 @@ def test_a_change_during_an_export_leaves_it_stale(root):
     assert why_shards_differ(Dataset(root), "default") == "clips were edited since"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("layout", ["sorted", "append"])
 def test_the_shards_of_a_dataset_in_many_parts_are_compared_too(tmp_path, monkeypatch, layout):
     monkeypatch.setattr("pipelines.export.shards._plans.GROUP_CLIPS", 10)

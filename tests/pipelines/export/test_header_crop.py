@@ -94,6 +94,7 @@ def with_logo_at_the_top(tmp_path: Path) -> Path:
     return made
 
 
+@pytest.mark.long
 def test_the_json_and_the_card_say_what_is_hidden_and_what_a_person_drew_is_encoded(with_logo_at_the_top: Path) -> None:
     root = with_logo_at_the_top
     found, drawn, marked = (clip.clip_id for clip in clipmill.open(root))

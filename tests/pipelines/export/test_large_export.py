@@ -79,6 +79,7 @@ def test_samples_and_card_are_those_of_the_same_clips_in_one_file(root: Path, mo
     assert b"an edited caption" in results[1][0].values()
 
 
+@pytest.mark.long
 def test_appending_passes_over_the_groups_that_are_unchanged(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     later = (root / "clips/part-00009.parquet").rename(root / "later")
     decide(str(root), RULES, "default")
@@ -118,6 +119,7 @@ def test_an_interrupted_export_is_resumed(root: Path) -> None:
     assert "000000.tar" not in exported(root)
 
 
+@pytest.mark.long
 def test_clips_that_cannot_be_read_are_left_out_of_the_card_and_tried_again(root: Path) -> None:
     decide(str(root), RULES, "default")
     tar = root / "media/part-00000.tar"
@@ -147,6 +149,7 @@ def test_a_decision_is_exported_after_its_clips_have_moved_to_other_files(root: 
     exported(in_files(root, 3))
 
 
+@pytest.mark.long
 def test_a_decision_whose_clips_are_gone_is_refused(root: Path) -> None:
     decide(str(root), RULES, "default")
     (root / "clips/part-00003.parquet").unlink()

@@ -61,6 +61,7 @@ def test_shards_whose_first_samples_lack_values_are_strict_json_and_load(tmp_pat
         assert "watermark" not in meta
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("edited", [pytest.param(False, marks=pytest.mark.long), True])
 def test_the_cache_never_gives_the_clips_of_another_export(tmp_path: Path, edited: bool) -> None:
     cache, other, root = tmp_path / "cache", tmp_path / "other", tmp_path / "data"

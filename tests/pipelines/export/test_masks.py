@@ -180,6 +180,7 @@ def test_diffusion_pipe_gets_no_masks_for_ltx_video(root, ids, tmp_path):
     assert "does not read loss masks" in (folder / "left-out.csv").read_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("trainer", ["diffusion-pipe", pytest.param("ai-toolkit", marks=pytest.mark.long)])
 def test_a_trainer_that_reads_masks_gets_an_image_for_each_video(root, ids, tmp_path, trainer):
     for kind in ("uncertain", "clean", "cropped"):

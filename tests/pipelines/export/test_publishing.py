@@ -186,6 +186,7 @@ def test_torchcodec_and_decord_read_the_same(dataset, reader, tmp_path):
         check(row, np.split(read["frames"], 2)[0], read["rate_fps"], in_pyav(samples["plain"][1])[0])
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::UserWarning")  # of stale scores and of two codecs
 def test_trimmed_clips_and_a_trainers_folder_are_upright_and_without_the_position(dataset, tmp_path):
     clips = clipmill.open(dataset, "default")
@@ -248,6 +249,7 @@ def test_the_json_is_small_and_the_index_names_the_models(made):
     assert models["sharpness"] == [clipmill.open(made)[0].sharpness_model]
 
 
+@pytest.mark.long
 def test_named_columns_stay_until_others_are_named(made, tmp_path):
     def further() -> set[str]:
         return samples_of(dataset / "shards/default")["plain"][0].keys() - usual.keys()
@@ -324,6 +326,7 @@ def test_a_message_loses_its_folders(text, public):
     assert JobInputs(("/data/in",)).without_folders(text) == public
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::UserWarning")  # of stale scores
 def test_selected_clips_describe_what_their_shards_hold(tmp_path):
     clips = clipmill.open(flawed_dataset(tmp_path / "dataset")).filter({"crop": "auto"}).save("repaired")

@@ -55,6 +55,7 @@ def fragile(monkeypatch):
     rendering._end_all_idle()
 
 
+@pytest.mark.long
 def test_a_trainer_folder_names_the_clips_that_swell_or_crash(tmp_path, fragile):
     root = dataset_of(tmp_path / "data", (SWELLS, CRASHES, GOOD), "5 min")
     export_for(Dataset(root), Order("musubi-tuner", decision="all"), tmp_path / "out")

@@ -53,6 +53,7 @@ def test_an_interrupted_or_damaged_export_loses_no_clip_and_doubles_none(root: P
     assert json.loads((root / "shards/default/index.json").read_text())["order"] == "append"
 
 
+@pytest.mark.long
 def test_sorted_undoes_append(root: Path) -> None:
     keep(root, "10%")
     fresh = content(root)

@@ -277,6 +277,7 @@ def test_keep_does_not_publish_a_damaged_copy_that_an_earlier_repair_has_left(ro
     assert published(root / "versions/default/v1") == published(root / "versions/default/v2") == before
 
 
+@pytest.mark.long
 def test_verify_fails_while_a_held_shard_is_lost(root):
     held(root)
     exported(root, "60%", layout="sorted")
@@ -350,6 +351,7 @@ def test_a_takedown_finds_a_clip_whose_only_copy_is_in_a_named_version(root):
     assert published(root / "versions/default/v1") == before
 
 
+@pytest.mark.long
 def test_a_removal_clears_every_version_and_gives_the_export_a_new_one(root):
     before = read(held(root))
     command(root, "--keep", "v1")
@@ -402,6 +404,7 @@ def test_versions_in_an_object_store(root, s3_bucket):
     assert len(storage.list("versions/default/.shards")) == 2 * len(made["shardlist"])
 
 
+@pytest.mark.long
 def test_a_clip_is_encoded_once_for_the_same_frames(root, monkeypatch):
     encoded, render = [], _shard.rendered
     monkeypatch.setattr(_shard, "rendered", lambda *given: encoded.append(given) or render(*given))

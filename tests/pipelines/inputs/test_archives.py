@@ -110,6 +110,7 @@ def test_members_are_curated_with_their_sidecars(tmp_path: Path, videos: list[by
     assert list(described(stored[0])) == stored[:1]
 
 
+@pytest.mark.long
 def test_a_copy_adds_no_clips(tmp_path: Path, videos: list[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
     for name in "ab":
         packed(tmp_path / "in" / f"{name}.tar", {"0.mp4": videos[0], "0.txt": name.encode(), "1.mp4": videos[0]})
@@ -119,6 +120,7 @@ def test_a_copy_adds_no_clips(tmp_path: Path, videos: list[bytes], monkeypatch: 
     assert dataset.sources()["status"].to_pylist() == ["ok", "duplicate", "duplicate", "duplicate"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("captioned", [pytest.param("a", marks=pytest.mark.long), "b"])
 def test_a_copy_in_a_remote_archive_passes_its_caption_on_by_the_next_run(
     tmp_path: Path, videos: list[bytes], captioned: str
@@ -158,6 +160,7 @@ def test_a_list_finds_its_videos_in_whichever_archive_holds_them(tmp_path: Path,
     assert dataset.sources()["reason"].to_pylist() == ["missing", None, None]
 
 
+@pytest.mark.long
 def test_videos_embedded_in_parquet(tmp_path: Path, videos: list[bytes]) -> None:
     rows = [{"video": {"bytes": data, "path": "a.mp4"}, "text": f"{len(data)}"} for data in (*videos, b"no video")]
     pq.write_table(pa.Table.from_pylist(rows), tmp_path / "hub.parquet", row_group_size=2)
@@ -228,6 +231,7 @@ def test_another_dataset_in_the_folder_is_no_input(tmp_path: Path, videos: list[
     assert len(described(tmp_path / "earlier/shards/default")) == 1
 
 
+@pytest.mark.long
 def test_animations_are_found_and_numbered_frames_need_a_rate(tmp_path: Path) -> None:
     frames, folder = [Image.fromarray(each) for each in render(Shot("bikes.1", 30), (128, 72))], tmp_path / "in"
     (folder / "shot").mkdir(parents=True)
@@ -257,6 +261,7 @@ def page(folder: Path, source: str) -> None:
     (folder / "watch.html").write_text(html)
 
 
+@pytest.mark.long
 def test_a_web_page_is_named_as_one_until_yt_dlp_is_there(
     tmp_path: Path, videos: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -275,6 +280,7 @@ def test_a_web_page_is_named_as_one_until_yt_dlp_is_there(
     assert (clips(dataset, "title"), dataset.sources()) == ([(30, "Mine")], before)
 
 
+@pytest.mark.long
 def test_the_service_fetches_pages_only_if_allowed_and_only_from_allowed_servers(
     tmp_path: Path, videos: list[bytes], policy: Any
 ) -> None:

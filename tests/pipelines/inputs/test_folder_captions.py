@@ -220,6 +220,7 @@ def test_a_file_whose_episodes_are_unknown_is_left_out(tmp_path: Path, episodes:
     assert len(described(tmp_path, span="off")) == 4
 
 
+@pytest.mark.long
 def test_no_clip_crosses_an_episode_and_a_dataset_of_a_release_keeps_its_clips(tmp_path: Path) -> None:
     folder = filled(tmp_path / "robot", {name: data for name, data in version_3().items() if "wrist" not in name})
     make_film(folder / TOP, [Shot("bikes.1", 60)], size=(128, 72))

@@ -183,6 +183,7 @@ def join_in_python(dataset):
     clipmill.open(dataset).join(pa.table([pa.array(["a"])] * len(WIDE), ["clip_id", *WIDE[1:]]))
 
 
+@pytest.mark.long
 def test_a_wide_table_is_not_joined(capped, tmp_path):
     make_dataset(tmp_path / "out", clips=4, media=False)
     for name in ("wide.csv", "wide.jsonl", "wide.parquet"):

@@ -162,6 +162,7 @@ def test_timecodes_and_frame_numbers_count_at_the_videos_own_rate(tmp_path: Path
     assert "00:00:01:29 is not one of 25 fps; give the list a column fps" in rows(dataset)["other.mov"]["message"]
 
 
+@pytest.mark.long
 def test_a_dataset_whose_times_a_release_missed_keeps_its_clips_until_the_list_changes(
     tmp_path: Path, video: Path
 ) -> None:

@@ -103,6 +103,7 @@ def test_partitions_divide_the_inputs_the_same_way_under_every_mount_point(kind:
     assert [found(there, f"{number}/{TOTAL}") for number in range(TOTAL)] == parts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "make",
     [

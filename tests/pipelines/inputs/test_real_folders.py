@@ -124,6 +124,7 @@ def test_a_change_is_found_between_the_samples_of_the_id_and_inside_an_archive(
     assert run(archive, tmp_path / "tar") == ([(30,), (31,), (32,)], ["1.mp4"])
 
 
+@pytest.mark.long
 def test_a_folder_that_was_restored_from_a_backup_is_read_once_and_not_curated_again(
     tmp_path: Path, videos: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -103,6 +103,7 @@ def test_a_title_is_one_video_and_a_damaged_end_costs_no_clip(tmp_path: Path) ->
     assert probe(cut["source_uri"]).frames - 4 <= cut["frames"] < probe(cut["source_uri"]).frames
 
 
+@pytest.mark.long
 def test_a_dataset_with_clips_of_single_segments_keeps_them(saved: Path, tmp_path: Path) -> None:
     folder = Path(shutil.copytree(saved, tmp_path / "stream", ignore=shutil.ignore_patterns("*.m3u8")))
     spec = job(folder, tmp_path / "out", scores=CHEAP, clips={"min": "0.5 s"})

@@ -58,6 +58,7 @@ def test_inputs_are_added_with_the_datasets_settings(curated: list[str]) -> None
     assert curated == ["a.mp4", "b.mp4", "c.mp4"]
 
 
+@pytest.mark.long
 def test_from_python(curated: list[str]) -> None:
     settings = {"preset": "none", "scores": {"text": "off", "motion": "off"}, "clips": {"min": "1 s"}}
     clipmill.curate("a", "out", progress=False, **settings)
@@ -77,6 +78,7 @@ def test_what_cannot_be_added_is_refused_and_changes_nothing(curated: list[str])
     assert "name it with --scorer" in curate("b -o out --add", 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "how",
     [
@@ -152,6 +154,7 @@ def test_a_second_card_keeps_the_first_cards_clips_and_captions(curated: list[st
     assert curated == ["a.mp4"] * 2, "the first card is recognised"
 
 
+@pytest.mark.long
 def test_another_file_at_a_removed_videos_path_is_named_with_the_way_to_add_it(curated: list[str]) -> None:
     curate(f"a c -o out {SETTINGS}")
     clipmill.remove("out", "a/a.mp4")
@@ -163,6 +166,7 @@ def test_another_file_at_a_removed_videos_path_is_named_with_the_way_to_add_it(c
     assert frames_by_path() == [(31, "a/next.mp4"), (32, "c/c.mp4")]
 
 
+@pytest.mark.long
 def test_another_video_is_noticed_in_a_long_list(curated: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pipelines.inputs.sources.LONG_LIST", 0)
     Path("list.txt").write_text("a/a.mp4\nc/c.mp4\n")
@@ -174,6 +178,7 @@ def test_another_video_is_noticed_in_a_long_list(curated: list[str], monkeypatch
     assert curated == ["a.mp4", "c.mp4", "a.mp4"]
 
 
+@pytest.mark.long
 def test_only_the_named_videos_are_replaced_at_once_or_later(curated: list[str]) -> None:
     write_short_films(Path("new"), 5)
     curate(f"a b -o out {SETTINGS}")
@@ -201,6 +206,7 @@ def test_a_job_on_a_second_card_can_be_killed_anywhere(curated: list[str]) -> No
         assert frames_by_path() == [(30, "a/a.mp4#"), (31, "a/a.mp4")], step
 
 
+@pytest.mark.long
 def test_a_job_that_keeps_nothing_leaves_the_earlier_shards(curated: list[str]) -> None:
     curate(f"a -o out {SETTINGS}")
     shard = Path("out/shards/default/000000.tar").read_bytes()

@@ -56,6 +56,7 @@ def test_a_video_stays_whole_and_its_continuity_is_measured(video, tmp_path, rou
     assert Dataset(out).sources()["detector"].to_pylist() == ["off"]
 
 
+@pytest.mark.long
 def test_scores_that_are_added_later_trim_nothing_either(video, tmp_path):
     out = str(tmp_path / "out")
     settings = ["cuts.detector=off", "scores.motion=off", "shards.write=false", "clips.min=1s"]

@@ -111,6 +111,7 @@ def test_two_ray_workers_train_to_the_same_bits_as_one_process_and_say_what_went
     assert (folder / "run" / "ray").is_dir(), "what Ray Train notes lies with the run"
 
 
+@pytest.mark.long
 def test_serve_and_submit(ray_cluster: Cluster, folder: Path) -> None:
     port = str(free_port())
     serve = ["serve", "datasets", "--input", ".", "--port", port, "--address", ray_cluster.dashboard]

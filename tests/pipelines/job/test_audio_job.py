@@ -51,6 +51,7 @@ def test_an_older_dataset_gets_the_scores_and_keeps_its_own_columns(videos, tmp_
     assert again["talk"].speech > 0.6 > again["music"].speech
 
 
+@pytest.mark.long
 def test_a_users_scorer_may_still_be_called_loudness(videos, tmp_path):
     @clipmill.scorer(timeout_s=None)
     def loudness(data):

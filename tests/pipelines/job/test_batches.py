@@ -66,6 +66,7 @@ class Counting(Scorer):
         return [len(clips)] * len(clips)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "way", [pytest.param("ray", marks=[pytest.mark.long, pytest.mark.xdist_group("ray")]), "local"]
 )

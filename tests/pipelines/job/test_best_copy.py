@@ -115,6 +115,7 @@ def test_a_shot_that_repeats_in_one_video_is_kept_once_also_after_a_merge_and_no
     assert kept(tmp_path / "merged") == []
 
 
+@pytest.mark.long
 def test_clips_without_signatures_keep_their_winners_until_they_are_asked_for(out):
     compare_again(out, copy_signature=None, copy_signature_model=None)
     before = kept(out)

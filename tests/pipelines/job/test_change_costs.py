@@ -95,6 +95,7 @@ def test_a_file_of_three_times_the_size_takes_no_more_memory_and_verify_reads_a_
     assert psutil.Process().io_counters().read_chars - before < (root / "clips" / file_name(0)).stat().st_size / 10
 
 
+@pytest.mark.long
 def test_new_videos_and_a_merge_keep_the_order_across_batches(tmp_path, monkeypatch):
     monkeypatch.setattr("pipelines.catalog.tables._clip_files.BATCH_ROWS", 7)
     monkeypatch.setattr("pipelines.changes.merging._clips._ROWS", 11)

@@ -77,6 +77,7 @@ def test_a_view_from_above_does_not_lie_on_its_side() -> None:
     assert max(scores["sideways"] for scores in scorer.score(clips)) < 0.5
 
 
+@pytest.mark.long
 def test_a_clip_whose_lettering_is_cropped_away_is_checked_again(videos: Path, tmp_path: Path) -> None:
     decision = {"preset": "none", "rules": {"lettering": {"max": 0.8}}}
     with pytest.warns(UserWarning, match="lettering"):

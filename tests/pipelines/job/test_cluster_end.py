@@ -84,6 +84,7 @@ with cluster(cpus=1):
 """
 
 
+@pytest.mark.long
 def test_a_signal_is_an_interruption_and_the_death_of_ray_is_said_at_once() -> None:
     run = subprocess.run([sys.executable, "-c", _SIGNALS], capture_output=True, text=True, timeout=120)
     assert run.returncode == 69, run.stderr

@@ -227,6 +227,7 @@ def first(tmp_path_factory):
     return folder / "out", expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"columns": []}], ids=["all columns", "no columns"])
 def test_declarations_outlast_curating_our_shards_twice(first, tmp_path, options):
     dataset, expected = first
@@ -255,6 +256,7 @@ def test_the_shards_of_earlier_releases_give_what_they_know(plain, tmp_path, sid
     assert curated(tmp_path / "a.mp4", tmp_path / "out") == [(source_type, "")]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("options", [{}, {"model": "wan", "lengths": [17]}], ids=["as cut", "converted"])
 def test_declarations_outlast_a_trainers_folder(first, tmp_path, options):
@@ -264,6 +266,7 @@ def test_declarations_outlast_a_trainers_folder(first, tmp_path, options):
     assert set(curated(tmp_path / "folder", tmp_path / "out")) == set(expected)
 
 
+@pytest.mark.long
 def test_declarations_outlast_a_split_and_a_merge(first, tmp_path):
     part, expected = shutil.copytree(first[0], tmp_path / "part"), first[1]
     for clip in list(clipmill.open(part)):

@@ -47,6 +47,7 @@ def differences(before, after):
     }
 
 
+@pytest.mark.long
 def test_a_sidecar_is_added_corrected_and_deleted(folder, monkeypatch):
     spec = job(folder, folder.parent / "out", **PLAIN | {"shards": {"write": True}})
     bare, _ = run(spec, may_read_videos=True)
@@ -69,6 +70,7 @@ def test_a_sidecar_is_added_corrected_and_deleted(folder, monkeypatch):
     assert not differences(bare, run(spec)[0])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "spans",
     [
@@ -99,6 +101,7 @@ def test_a_new_column_brings_no_password_into_the_dataset(folder):
     assert "hunter2" not in poster
 
 
+@pytest.mark.long
 def test_a_video_whose_gated_column_changes_is_curated_again(folder):
     (folder / "list.csv").write_text("uri,caption,n\na.mp4,a cat,1\n")
     spec = job(folder / "list.csv", folder.parent / "out", gates={"n": {"min": 2}}, **PLAIN)

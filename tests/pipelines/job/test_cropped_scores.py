@@ -86,6 +86,7 @@ def test_scorers_get_the_crop_at_the_size_that_it_has_without_bars(videos, tmp_p
     assert not warnings_of(tmp_path, "default")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("video", [pytest.param(False, marks=pytest.mark.long), True])
 def test_a_captioner_is_not_shown_the_bars(videos, tmp_path, video):
     with serving(ChatServer()) as server:
@@ -101,6 +102,7 @@ def test_a_captioner_is_not_shown_the_bars(videos, tmp_path, video):
         assert width / height == pytest.approx(640 / 272, rel=0.04)
 
 
+@pytest.mark.long
 def test_the_same_shot_with_and_without_bars_has_the_same_embedding(videos, tmp_path):
     def cosine():
         bars, plain = (np.reshape(row["embedding"], (3, -1)).astype(float) for row in rows(tmp_path))
@@ -176,6 +178,7 @@ def test_scoring_later_gives_what_the_job_would_have(videos, out, tmp_path):
     assert "adding --scorer for brightness" in warnings_of(out, "default")[0]
 
 
+@pytest.mark.long
 def test_a_rescored_rectangle_takes_the_scores_of_its_crop_along(out, monkeypatch):
     clipmill.score(out, decision="cropped")
     found = Overlays.score

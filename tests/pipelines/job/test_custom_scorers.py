@@ -91,6 +91,7 @@ def test_scorers_get_what_they_declare(curate):
     assert column(clips, "size") == column(clips, "media_size")
 
 
+@pytest.mark.long
 def test_a_scorers_words_reach_the_report_and_the_command_line(curate, tmp_path):
     frames = quick(lambda duration_s: round(25 * duration_s), "n", words=clipmill.Words("frame count", low="too few"))
     clips = curate(frames, decision={"rules": {"n": {"min": 33}, "duration_s": {"max": 1.4}}})
@@ -100,6 +101,7 @@ def test_a_scorers_words_reach_the_report_and_the_command_line(curate, tmp_path)
         assert "too few" in CliRunner().invoke(main, list(map(str, command))).output
 
 
+@pytest.mark.long
 def test_other_rates_and_sizes_are_decoded_from_the_clip(curate):
     count = lambda frames: len(frames)  # noqa: E731
     clips = curate(quick(count, "every", frames=Frames(25)), quick(count, "large", frames=Frames(short_side=720)))
@@ -184,6 +186,7 @@ def test_a_join_clears_the_scores_of_the_clips_whose_input_it_changes(curate, tm
     assert column(clipmill.score(clips.path, scorers=[double]), "double")[:4] == [2, 4, 60, 80]
 
 
+@pytest.mark.long
 def test_expensive_scorers_see_only_what_the_cheap_rules_keep(curate):
     slow = quick(lambda length: -length, "slow", expensive=True)
     rules = {"slow": {"drop_lowest": "50%"}, "length": {"drop_lowest": "50%"}}
@@ -244,6 +247,7 @@ def test_a_dataset_never_has_its_scorers_imported(curate, project):
     assert "mine" not in sys.modules
 
 
+@pytest.mark.long
 def test_a_score_that_fails_on_every_clip_fails_the_job(curate, project):
     result = CliRunner().invoke(main, ["score", curate().path, "--scorer", "mine:broken"])
     assert result.exit_code == 1
@@ -251,6 +255,7 @@ def test_a_score_that_fails_on_every_clip_fails_the_job(curate, project):
     assert "broken failed on every clip (wrong_type: expected a number, got NoneType)" in result.stderr
 
 
+@pytest.mark.long
 def test_the_service_takes_only_what_its_operator_offers(curate, videos, project, monkeypatch):
     (info := project / "mine-1.dist-info").mkdir()
     (info / "METADATA").write_text("Name: mine\nVersion: 1\n")
@@ -287,6 +292,7 @@ def test_a_scorer_reaches_workers_that_do_not_have_its_files(videos, project):
     assert all(30 < value < 220 for value in column(clips, "light"))
 
 
+@pytest.mark.long
 def test_a_scorer_may_be_annotated_with_names_that_only_a_type_checker_knows(curate):
     @scorer
     def seen(frames: NDArray) -> int:
@@ -295,6 +301,7 @@ def test_a_scorer_may_be_annotated_with_names_that_only_a_type_checker_knows(cur
     assert all(column(curate(seen), "seen"))
 
 
+@pytest.mark.long
 def test_a_scorer_may_use_a_dataclass_that_names_a_later_class(curate, tmp_path, monkeypatch):
     (tmp_path / "with_settings.py").write_text(WITH_SETTINGS)
     monkeypatch.chdir(tmp_path)

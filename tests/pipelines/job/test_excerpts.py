@@ -3,11 +3,14 @@
 import subprocess
 from pathlib import Path
 
+import pytest
+
 import clipmill
 from tests.media import film
 from tests.pipelines.job.in_process import in_process
 
 
+@pytest.mark.long
 def test_a_larger_excerpt_with_audio_loses_to_the_mute_whole_clip(tmp_path):
     videos, source = tmp_path / "videos", ["ffmpeg", "-v", "error", "-i", film("bigbuckbunny.mp4")]
     videos.mkdir()

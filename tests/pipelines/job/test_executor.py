@@ -55,6 +55,7 @@ def run(folder, names, way="ray", readers=Pool(2, 0.5), writer=(Writer, Pool(1, 
         yield from stream(executor, ((name, pa.table({"uri": [name], "address": [name]})) for name in names), 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["ray", "local"])
 def test_a_reader_is_told_its_next_object_which_does_not_wait_for_a_slow_one(tmp_path, way):
     names, upcoming, expected, done = [f"s3://bucket/{number}" for number in range(20)], {}, 0, []

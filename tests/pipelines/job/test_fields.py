@@ -83,6 +83,7 @@ def test_a_server_that_cannot_be_reached_is_named_and_costs_no_caption(videos, s
     assert column(tmp_path / "out", "caption_short") == ["The caption_short of a dog."] * 2
 
 
+@pytest.mark.long
 def test_only_a_new_or_changed_field_is_asked_for_and_other_columns_are_safe(captioned, server, tmp_path):
     out = shutil.copytree(captioned, tmp_path / "out")
     for values in (["sunny", "rain"], ["snow", "fog"]):
@@ -105,6 +106,7 @@ def test_a_merge_keeps_the_fields(videos, server, tmp_path):
     assert column(tmp_path / "all", "style") == ["real footage"] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("route", [pytest.param("server", marks=pytest.mark.long), "in process"])
 def test_a_dataset_keeps_its_way_of_reading_until_its_owner_asks(monkeypatch, route, videos, server, tmp_path):
     given, out = models(server), tmp_path / "out"

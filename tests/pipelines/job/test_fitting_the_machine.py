@@ -75,6 +75,7 @@ def test_a_full_temporary_folder_is_named(tmp_path: Path) -> None:
             shard.write(bytes(2000))
 
 
+@pytest.mark.long
 def test_a_job_in_a_small_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     started, start, shown = [], LocalExecutor._start, []
     monkeypatch.setattr(LocalExecutor, "_start", lambda executor: started.append(executor) or start(executor))

@@ -56,6 +56,7 @@ def delivered(out):
         return shard.extractfile(name).read().decode()
 
 
+@pytest.mark.long
 def test_a_refusal_is_withheld_counted_and_asked_for_again(server, spec):
     both = json.dumps({"caption_short": REFUSAL, "caption_long": "The **rabbit** wakes up."})
     server.answer = lambda body: said(both if "response_format" in body else REFUSAL)
@@ -78,6 +79,7 @@ def test_a_refusal_is_withheld_counted_and_asked_for_again(server, spec):
     assert delivered(out) == "A dog runs on a beach."
 
 
+@pytest.mark.long
 def test_an_older_dataset_keeps_its_captions_until_the_command_in_the_warning_is_run(server, spec):
     out = curate(spec).storage.local()
     for path in (out / "clips").glob("*.parquet"):

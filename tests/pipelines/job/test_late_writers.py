@@ -193,6 +193,7 @@ def held_tasks(monkeypatch, tmp_path):
     return held
 
 
+@pytest.mark.long
 def test_a_late_task_of_an_export_changes_no_shard(tmp_path, held_tasks):
     root = str(make_dataset(tmp_path / "out", clips=4))
     for dropped in ("0%", "50%"):

@@ -220,6 +220,7 @@ def test_ranges_give_the_dataset_of_the_whole_show_progress_and_decode_only_over
     assert seen[-1][1] == whole.clips().num_rows
 
 
+@pytest.mark.long
 def test_a_video_too_long_for_memory_gives_the_same_dataset(
     video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -255,6 +256,7 @@ def test_clips_are_the_same_after_a_seek(
     assert stored(run(spec_of(video, tmp_path / "mp4"), 1)) == stored(whole)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("first", "stop"), [pytest.param(470, 476, marks=pytest.mark.long), (48, 912)])
 def test_damage_costs_only_its_clips(video: Path, whole: Dataset, tmp_path: Path, first: int, stop: int) -> None:
     """At an edge, and all over two ranges with their context."""
@@ -287,6 +289,7 @@ def test_another_detector_works_in_ranges_too(video: Path, tmp_path: Path) -> No
     assert {0, 240, 840} <= {start for start, _ in spans(on_one_and_three(video, tmp_path, cuts={"detector": "paper"}))}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flagged", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_telecine_is_judged_once_for_the_whole_video(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flagged: bool
@@ -324,6 +327,7 @@ def test_frames_that_were_lost_with_a_worker_are_decoded_as_before(video: Path, 
     assert stored(run(spec_of(video, tmp_path / "resumed"), 1)) == stored(run(spec_of(video, tmp_path / "plain"), 1))
 
 
+@pytest.mark.long
 def test_damaged_steps_and_missing_media_are_made_again(video: Path, whole: Dataset, tmp_path: Path) -> None:
     interrupted(spec := spec_of(video, tmp_path / "out"), 3, 7)
     for name in ("cuts-0.json", "cuts-3.npz", "plan.json"):
@@ -333,6 +337,7 @@ def test_damaged_steps_and_missing_media_are_made_again(video: Path, whole: Data
     assert stored(run(spec, 3)) == stored(whole)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("changed", ["video", pytest.param("spec", marks=pytest.mark.long)])
 def test_stale_steps_are_deleted_and_not_used(video: Path, tmp_path: Path, steps_run: list[str], changed: str) -> None:
     path, changes = Path(shutil.copy(video, tmp_path)), dict[str, Any]()
@@ -349,6 +354,7 @@ def test_stale_steps_are_deleted_and_not_used(video: Path, tmp_path: Path, steps
     assert stored(resumed) == stored(run(spec_of(path, tmp_path / "fresh", **changes), 1))
 
 
+@pytest.mark.long
 def test_a_step_is_tried_again_and_then_fails_its_video(video: Path, whole: Dataset, tmp_path: Path) -> None:
     once = Workers(2, lambda item: "(clips-1)" in item and once.items.count(item) == 1)
     assert stored(run(spec_of(video, tmp_path / "once"), once)) == stored(whole)
@@ -363,6 +369,7 @@ def test_an_error_in_a_step_is_the_videos_reason(video: Path, tmp_path: Path, mo
     assert (row["reason"], row["message"].split()[0]) == ("internal_error", "ZeroDivisionError")
 
 
+@pytest.mark.long
 def test_a_full_disk_ends_the_job_and_does_not_fail_the_video(
     video: Path, whole: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -24,6 +24,7 @@ def videos(tmp_path):
         yield tmp_path / "videos"
 
 
+@pytest.mark.long
 def test_the_summary_names_a_video_that_lost_one_clip_to_an_error(videos, tmp_path, monkeypatch):
     finish = Job.finish
 

@@ -88,6 +88,7 @@ def test_a_job_whose_inputs_vanish_stops_and_resumes_cleanly(tmp_path):
         assert content(curate(spec)) == content(curate(job(videos, tmp_path / "undisturbed")))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("without_reports")
 def test_a_rerun_that_begins_with_deleted_files_is_no_outage(tmp_path):
     first, last = sorted(write_short_films(tmp_path / "videos", 2).iterdir())

@@ -51,6 +51,7 @@ def test_clean_keeps_the_best_copy_and_later_runs_keep_manual_choices(tmp_path, 
     assert "no decision called 'clean'" in run("export", out, "--decision", "clean", code=2)
 
 
+@pytest.mark.long
 def test_the_summarys_advice_changes_the_jobs_own_decision_and_its_shards(tmp_path):
     video, out = tmp_path / "black.mp4", tmp_path / "my out"
     subprocess.run(["ffmpeg", "-v", "error", "-f", "lavfi", "-i", "color=black:128x72:d=2.2", video], check=True)
@@ -84,6 +85,7 @@ def test_the_summarys_advice_changes_the_jobs_own_decision_and_its_shards(tmp_pa
     assert json.loads((out / "shards/default/index.json").read_text())["clips"] == 1
 
 
+@pytest.mark.long
 def test_without_ocr_clips_are_still_cropped_and_later_ocr_is_never_undone(tmp_path, monkeypatch):
     plain, video, out = tmp_path / "plain.mp4", tmp_path / "bars.mp4", tmp_path / "out"
     make_film(plain, [Shot("bikes.2", 60)], size=(320, 136))

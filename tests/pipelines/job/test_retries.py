@@ -48,6 +48,7 @@ def listed(folder: Path, url: str) -> Path:
     return folder.parent / "list.txt"
 
 
+@pytest.mark.long
 def test_the_next_run_retries_outages_and_only_the_option_what_is_gone_or_private(tmp_path: Path) -> None:
     videos, out = write_short_films(tmp_path / "videos", 6), tmp_path / "out"
     statuses = {f"/{number:03d}.mp4": status for number, status in enumerate([429, 503, 204, 410, 403, 404])}
@@ -80,6 +81,7 @@ def test_an_outage_of_an_archives_server_is_no_missing_file(tmp_path: Path) -> N
     assert error.value.reason == "fetch_failed"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["command", pytest.param("python", marks=pytest.mark.long)])
 def test_retry_failed_tries_a_video_that_crashed_again(tmp_path: Path, way: str) -> None:
     videos, out = write_short_films(tmp_path / "videos", 2), tmp_path / "out"

@@ -164,6 +164,7 @@ def test_no_kill_loses_a_score_or_has_it_measured_twice(
         assert content(Dataset(moment)) == undisturbed
 
 
+@pytest.mark.long
 def test_scores_that_are_turned_on_say_how_they_get_the_filters_of_a_job_that_had_them(here, tmp_path: Path) -> None:
     small, out = {"input": {"uris": [str(small_bikes())]}, "decision": {"preset": "clean"}}, tmp_path / "out"
     curate(job(out, **OFF, **small))
@@ -219,6 +220,7 @@ def test_scores_of_another_model_are_measured_again_and_decisions_know(dataset: 
     assert decisions["default"]["rules"]["motion.coarse"]["rule"]["min"] == 0.5  # its own rules, not the job's
 
 
+@pytest.mark.long
 def test_clips_that_cannot_be_scored_say_why_and_are_tried_again(
     here: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -118,6 +118,7 @@ def test_a_merge_of_both_versions_says_so_and_finds_the_copies_between_them(root
     assert {"fast", "mirrored"} <= copies(clips_of(tmp_path / "both"))
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("error:.*has an earlier version")
 def test_a_filter_on_a_score_in_both_versions_warns(root, tmp_path):
     out, rules = shutil.copytree(root / "old", tmp_path / "out"), {"motion.coarse": {"min": 0.1}}

@@ -69,6 +69,7 @@ def check_complete(root="out"):
     assert not dataset.storage.exists(".short-shots.json")
 
 
+@pytest.mark.long
 def test_short_shots_are_added_and_the_other_clips_keep_their_bytes_and_edits(here, made):
     path = "out/sources/part-00000.parquet"
     pq.write_table(pq.read_table(path).drop_columns(["min_clip_s"]), path)  # as a release wrote it
@@ -95,6 +96,7 @@ def test_short_shots_are_added_and_the_other_clips_keep_their_bytes_and_edits(he
     assert "run it with --set clips.min=1s" in run(f"curate {made}/videos -o out {QUICK}", 2)
 
 
+@pytest.mark.long
 def test_saved_filters_stay_and_the_summary_names_those_that_drop_new_clips(here):
     Path("rules.yaml").write_text("rules: {duration_s: {min: 1.25}}")
     run("decide out --rules rules.yaml --name default")
@@ -113,6 +115,7 @@ def test_a_killed_run_resumes(here, after):
     check_complete()
 
 
+@pytest.mark.long
 def test_a_video_that_fails_keeps_its_clips_and_is_tried_again(here):
     here.deadly = lambda uri: uri.endswith("mixed.mp4")
     assert "could not be read" in run(LOWER)

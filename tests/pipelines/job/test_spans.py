@@ -55,6 +55,7 @@ def run(spec: Spec, warnings: list[str] | None = None) -> list[tuple[float, floa
     )
 
 
+@pytest.mark.long
 def test_clips_stay_inside_their_spans_and_carry_their_rows_into_rules_and_shards(tmp_path: Path, video: Path) -> None:
     text = (
         "uri,start,end,caption,Licence,score\na.mp4,0.4,2,one,CC0,1\na.mp4,2.4,6,two,CC BY,2\na.mp4,9,99,three,CC0,3\n"
@@ -90,6 +91,7 @@ def test_only_the_spans_are_decoded_and_their_cuts_are_found(
     assert 249 <= max(decoded) <= 270
 
 
+@pytest.mark.long
 def test_spans_may_overlap_repeat_and_lie_outside(tmp_path: Path, video: Path) -> None:
     rows = ["a.mp4,0,3,one", "a.mp4,1,4,two", "a.mp4,0,3,again", "b.mp4,5,7,a copy", "c.mp4,60,70,outside"]
     spec = listed(tmp_path, video, "\n".join(["uri,start,end,caption", *rows]))
@@ -137,6 +139,7 @@ def test_an_export_has_the_columns_and_takes_captions_by_span(tmp_path: Path, vi
     assert [(row["license"], (tmp_path / "export" / row["file_name"]).exists()) for row in rows] == [("CC0", True)] * 2
 
 
+@pytest.mark.long
 def test_the_columns_of_an_export_are_no_formulas_and_numbers_stay_numbers(tmp_path: Path, video: Path) -> None:
     spec = listed(tmp_path, video, "uri,caption,title,gain\na.mp4,x,=1+1,-1.5\n", clips={"min": "1 s", "max": "5 s"})
     run(spec)

@@ -71,6 +71,7 @@ def test_a_video_takes_two_uploads_and_an_export_few(storage, requests, tmp_path
     assert sum("/media/" in each for each in requests) == 1
 
 
+@pytest.mark.long
 def test_a_claimed_write_takes_three_requests_and_its_staged_copies_do_not_pile_up(storage, requests, monkeypatch):
     monkeypatch.setattr("curation.storage.locks.RENEW_S", 3600)
     monkeypatch.setattr(fence, "_SPENT_S", 3600)

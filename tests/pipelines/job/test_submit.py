@@ -131,6 +131,7 @@ except RayUnreachable:
 """
 
 
+@pytest.mark.long
 def test_the_token_of_a_cluster_that_is_being_started_is_found(nobody: str, tmp_path: Path) -> None:
     environment = {key: value for key, value in os.environ.items() if not key.startswith("RAY_")}
     environment["HOME"] = str(tmp_path)

@@ -36,6 +36,7 @@ def interrupt(*_):
     raise KeyboardInterrupt
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("without_reports")
 @pytest.mark.parametrize("stored", ["its clips", "nothing"])
 def test_a_takedown_keeps_a_video_out_of_a_killed_job(videos, tmp_path, monkeypatch, stored):

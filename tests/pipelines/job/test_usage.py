@@ -62,6 +62,7 @@ def test_a_stopped_job_has_told_its_usage_and_how_to_resume(tmp_path, monkeypatc
     assert "page Jobs" not in replace(live, service_job=None).how_to_resume
 
 
+@pytest.mark.long
 def test_statistics_show_an_unfinished_jobs_filters_and_the_report_keeps_the_gpu_hours(tmp_path, monkeypatch):
     rules = {"duration_s": {"min": 1.22}}
     spec = job(write_short_films(tmp_path / "videos", 2), tmp_path / "out", decision={"rules": rules})

@@ -32,6 +32,7 @@ def step_of(rig: Rig, run: str) -> int:
     return (rig.client.progress(run)["training"] or {"step": 0})["step"]
 
 
+@pytest.mark.long
 def test_a_run_saves_when_stopped_and_outlives_the_service_and_the_head(tmp_path: Path) -> None:
     kept = clipmill.open(exported_job(Service(tmp_path, FakeRay())), "default")
     kept[:1].drop()  # after the export, which the run must bring up to date

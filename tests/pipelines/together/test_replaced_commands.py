@@ -100,6 +100,7 @@ def copy(old, new):
         new.write(name, old.read(name))
 
 
+@pytest.mark.long
 @pytest.mark.timeout(1800)  # a job runs about fifty times
 @pytest.mark.parametrize(
     ("place", "name"), [pytest.param(*case, marks=() if case in IN_CI else pytest.mark.long) for case in CASES]
@@ -144,6 +145,7 @@ def test_a_second_export_is_refused_and_a_job_waits_for_the_first(out):
     assert not list(out.glob(".writing-*"))
 
 
+@pytest.mark.long
 def test_a_takedown_does_not_wait_for_a_frozen_export_which_then_begins_again(out, monkeypatch):
     removed, write_listing = clipmill.open(out).where(source="000.mp4")[0].clip_id, write.write_listing
 
