@@ -62,11 +62,11 @@ class TextTower:
         queries, keys, values = mixed.reshape(len(x), 3, self._heads, -1).transpose(1, 2, 0, 3)
         logits = np.where(is_seen, queries @ keys.mT / keys.shape[-1] ** 0.5, -np.inf)
         weights = np.exp(logits - logits.max(axis=-1, keepdims=True))
-        attended = weights @ values / weights.sum(axis=-1, keepdims=True)
+        attended = np.asarray(weights @ values / weights.sum(axis=-1, keepdims=True), np.float32)
         x = x + self._linear(attended.transpose(1, 0, 2).reshape(x.shape), f"{name}.attn.out_proj.")
         inner = self._linear(self._norm(x, f"{name}.ln_2"), f"{name}.mlp.c_fc.")
         sigmoid = (1 + np.tanh(_HALF_QUICK_GELU * inner)) / 2  # this form cannot overflow
-        return x + self._linear(np.asarray(inner * sigmoid, np.float32), f"{name}.mlp.c_proj.")
+        return x + self._linear(inner * sigmoid, f"{name}.mlp.c_proj.")
 
     def _norm(self, x: Floats, name: str) -> Floats:
         standard = (x - x.mean(axis=1, keepdims=True)) / np.sqrt(x.var(axis=1, keepdims=True) + _EPSILON)
