@@ -1,6 +1,7 @@
 """A release's dataset of many table files gives the answers that the release gave, and its unfinished job resumes."""
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,8 @@ ARCHIVES = sorted(Path(__file__).with_name("large").glob("*.tar.xz"))
 @pytest.fixture(params=ARCHIVES, ids=lambda archive: archive.name.partition(".")[0])
 def place(request: pytest.FixtureRequest) -> Iterator[Path]:
     with unpacked(request.param) as folder, in_process():
+        for spec in (folder / "dataset.yaml", folder / "stopped.yaml"):  # the upgrade step for `spec template`'s files
+            spec.write_text(re.sub(r"(?m)^ +round: .*\n", "", spec.read_text()))
         yield folder
 
 

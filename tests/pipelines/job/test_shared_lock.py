@@ -20,6 +20,7 @@ from curation.storage.storage import Storage
 from pipelines.catalog.tables.locks import exclusive
 from pipelines.errors import Refused
 from pipelines.job.output import locked
+from tests.simulated_locks import replace_flock
 
 HOLD = """
 import sys
@@ -52,7 +53,7 @@ def test_a_run_is_refused_though_the_lock_of_the_directory_is_not_shared(
         if not (isinstance(file, int) and stat.S_ISDIR(os.fstat(file).st_mode)):
             flock(file, how)
 
-    monkeypatch.setattr(fcntl, "flock", on_nfs)
+    replace_flock(monkeypatch, on_nfs)
     with locked(Storage(out)), pytest.raises(Refused, match="another clipmill"), locked(Storage(out)):
         pass
     assert list(out.iterdir()) == []
@@ -92,7 +93,7 @@ def test_the_mount_says_whether_locks_are_shared(out: Path, monkeypatch, kind: s
 
 def test_a_mount_with_local_locks_gets_a_lease(out: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     mount(monkeypatch, out, "nfs", "rw,nolock")
-    monkeypatch.setattr(fcntl, "flock", lambda file, how: None)
+    replace_flock(monkeypatch, lambda file, how: None)
     monkeypatch.setattr(locks, "RENEW_S", 0.05)
     with locked(Storage(out)), pytest.raises(Refused, match=r"process \d+ on .* is writing"), locked(Storage(out)):
         pass

@@ -1,15 +1,14 @@
-import fcntl
-
 import pytest
 
 from curation import machine
 from curation.storage import locks as lease
+from tests.simulated_locks import replace_flock
 
 
 @pytest.fixture
 def contested_root(place, request, tmp_path, monkeypatch):
     """On GPFS an owner has a lease, and on NFS a file lock that the server can take away."""
-    monkeypatch.setattr(fcntl, "flock", lambda file, how: None)
+    replace_flock(monkeypatch, lambda file, how: None)
     monkeypatch.setattr(lease, "_is_dead", lambda owner: True)
     monkeypatch.setattr(lease, "_SETTLE_S", 0)
     monkeypatch.setattr(lease, "RENEW_S", 3600)
